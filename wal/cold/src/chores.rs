@@ -19,11 +19,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use crate::jobs::JobError;
-use crate::jobs::publish::Change;
+use crate::jobs::publish::{Change, Wanted};
 use crate::jobs::sweep::Swept;
 use crate::jobs::upload::{File, Resume};
-use crate::limits::{CHORES_MAX, MERGE_MAX, MERGE_MIN, MERGE_STAY_SPREAD, PACED_MAX};
+use crate::limits::{CHORES_MAX, PACED_MAX};
 use crate::manifest::{Manifest, Retention, Stored};
+use crate::merging::joinable;
 use crate::name::{ContentHash, Segment};
 use crate::offload::{GRACE, Offloads};
 use crate::reader::Bytes;
@@ -96,7 +97,9 @@ enum ChoreStage {
 struct Doing {
     group: u64,
     /// The number of segments in the manifest before the expired ones were removed.
-    named: usize,
+    named: u64,
+    /// The first index of the segments that were merged in this run.
+    merged: Option<u64>,
     stage: ChoreStage,
     job: Option<JobId>,
     /// The manifest whose segments are merged. It must be read before the merged file is uploaded.
@@ -178,6 +181,7 @@ impl Chores {
                 self.doing = Some(Doing {
                     group,
                     named: 0,
+                    merged: None,
                     stage: ChoreStage::Read,
                     job: None,
                     manifest: Manifest::empty(group),
@@ -240,19 +244,16 @@ impl Chores {
     ) -> Result<Option<ChoreStage>, JobError> {
         let stage = std::mem::replace(&mut doing.stage, ChoreStage::Sweep);
         match (stage, result?) {
-            (ChoreStage::Read, Finished::Published(manifest))
-                if manifest.segments().iter().any(|one| one.is_over(second)) =>
-            {
-                doing.named = manifest.segments().len();
+            (ChoreStage::Read, Finished::Published(manifest)) if manifest.has_expired(second) => {
+                doing.named = manifest.segment_count();
                 offloads.remember(manifest);
                 Ok(Some(ChoreStage::Expire))
             }
             (stage @ (ChoreStage::Read | ChoreStage::Expire), Finished::Published(manifest)) => {
                 if matches!(stage, ChoreStage::Expire) {
-                    let gone = doing.named.saturating_sub(manifest.segments().len());
-                    self.counts.expired += gone as u64;
+                    self.counts.expired += doing.named.saturating_sub(manifest.segment_count());
                 }
-                let parts = joinable(&manifest, self.plan.merge_bytes);
+                let parts = joinable(&manifest, self.plan.merge_bytes).to_vec();
                 doing.manifest.clone_from(&manifest);
                 offloads.remember(manifest);
                 if parts.is_empty() {
@@ -281,6 +282,7 @@ impl Chores {
             (ChoreStage::Publish(put, parts), Finished::Published(manifest)) => {
                 if manifest.names(&put.segment) {
                     self.counts.joined += parts as u64;
+                    doing.merged = Some(put.segment.first);
                 }
                 offloads.remember(manifest);
                 Ok(Some(ChoreStage::Sweep))
@@ -315,7 +317,7 @@ impl Chores {
             hash: ContentHash::of(&file),
             copy: 0,
         };
-        let ends = parts.iter().filter_map(|part| end(part.retention)).max();
+        let ends = parts.iter().filter_map(|part| part.retention.end()).max();
         let retention = match (first.retention, ends) {
             (Retention::Until(_), Some(end)) => Retention::Until(end),
             (Retention::Locked(_), Some(end)) => Retention::Locked(end),
@@ -351,9 +353,10 @@ impl Doing {
         plan: &Plan,
         second: u64,
     ) -> Result<JobId, TierBusy> {
+        let wanted = Wanted::Joinable(plan.merge_bytes);
         match &self.stage {
-            ChoreStage::Read => tier.publish(Change::Read, known),
-            ChoreStage::Expire => tier.publish(Change::Expire(second), known),
+            ChoreStage::Read => tier.publish_for(Change::Read, known, wanted),
+            ChoreStage::Expire => tier.publish_for(Change::Expire(second), known, wanted),
             ChoreStage::Fetch { parts, files } => tier.download(parts[files.len()].segment),
             ChoreStage::Store {
                 segment,
@@ -366,62 +369,18 @@ impl Doing {
             }
             ChoreStage::Publish(put, _) => {
                 let change = stored(put.segment, put.retention);
-                tier.publish(change, self.manifest.clone())
+                let indexes = put.segment.first..=put.segment.last;
+                tier.publish_around(change, self.manifest.clone(), indexes)
             }
-            ChoreStage::Sweep => tier.sweep(self.group, second, plan.grace),
+            ChoreStage::Sweep => tier.sweep_part(self.group, second, plan.grace, self.merged),
         }
     }
-}
-
-const fn end(retention: Retention) -> Option<u64> {
-    match retention {
-        Retention::Keep => None,
-        Retention::Until(end) | Retention::Locked(end) => Some(end),
-    }
-}
-
-/// Returns the first run of small adjacent segments that have similar retention and fit into one
-/// file of at most `bytes`. The result is empty if no run is long enough.
-fn joinable(manifest: &Manifest, bytes: u64) -> Vec<Stored> {
-    let mut run: Vec<Stored> = Vec::new();
-    let ends_run = |run: &[Stored], next: &Stored| {
-        let Some((first, last)) = run.first().zip(run.last()) else {
-            return false;
-        };
-        let sum: u64 = run.iter().map(|one| one.segment.bytes).sum();
-        let stays = match (end(first.retention), end(next.retention)) {
-            (Some(one), Some(other)) => one.abs_diff(other) <= MERGE_STAY_SPREAD,
-            (None, None) => true,
-            _ => false,
-        };
-        let is_alike =
-            std::mem::discriminant(&first.retention) == std::mem::discriminant(&next.retention);
-        last.segment.last + 1 != next.segment.first
-            || sum + next.segment.bytes > bytes
-            || !(stays && is_alike)
-            || run.len() == MERGE_MAX
-    };
-    for one in manifest.segments() {
-        let is_small = one.segment.bytes <= bytes / 4;
-        if !is_small || ends_run(&run, one) {
-            if run.len() >= MERGE_MIN {
-                return run;
-            }
-            run.clear();
-        }
-        if is_small {
-            run.push(*one);
-        }
-    }
-    if run.len() < MERGE_MIN {
-        run.clear();
-    }
-    run
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limits::{MERGE_MAX, MERGE_STAY_SPREAD};
 
     fn manifest(parts: &[(u64, u64, Retention)]) -> Manifest {
         let mut manifest = Manifest::empty(1);
@@ -446,7 +405,8 @@ mod tests {
             (from..from + count).map(move |nth| (nth * 10 + 1, 10, retention))
         };
         let found = |parts: Vec<_>, bytes| -> Vec<u64> {
-            let found = joinable(&manifest(&parts), bytes);
+            let manifest = manifest(&parts);
+            let found = joinable(&manifest, bytes);
             found.iter().map(|one| one.segment.first).collect()
         };
         let (keep, none) = (Retention::Keep, Vec::<u64>::new());

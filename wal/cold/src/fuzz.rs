@@ -1,13 +1,14 @@
 //! Entry points for fuzz targets and property tests, which run every parser of this crate on
 //! arbitrary bytes.
 //!
-//! No input may make a parser panic, even if its checksums are valid. [`reseal_object`] and
-//! [`reseal_text`] correct the checksums, so that the fuzzer reaches the consistency checks that
-//! follow them.
+//! No input may make a parser panic, even if its checksums are valid. [`reseal_object`],
+//! [`reseal_text`] and [`reseal_page`] correct the checksums, so that the fuzzer reaches the
+//! consistency checks that follow them.
 
 use crate::key::{DataKey, FileKeeper, KeyKeeper, WrappedKey, command, text_of};
 use crate::limits::{CHUNK_BYTES, WRAPPED_KEY_BYTES_MAX};
-use crate::manifest::{Edit, Manifest};
+use crate::manifest::page::{self, Page};
+use crate::manifest::{Edit, Manifest, PageSizes};
 use crate::name::ContentHash;
 use crate::object::{Decoder, HEAD_BYTES, read_head};
 use crate::rewrap;
@@ -42,6 +43,37 @@ pub fn manifest(bytes: &[u8], group: u64, number: u64) {
             let _ = stored.is_over(number);
         }
     }
+}
+
+/// Parses the bytes as a page of a manifest. A valid root must survive a round trip, and must keep
+/// all of its segments when it is packed into pages that are then opened again.
+pub fn page(bytes: &[u8], group: u64, number: u64) {
+    if let Ok(page) = Page::parse(bytes, group, number) {
+        let mut lines = page.lines();
+        assert!(lines.all(|line| line.segment.first <= line.segment.last));
+        assert!(page.links().all(|link| link.first <= link.last));
+    }
+    let Ok((_, root)) = Manifest::decode_root(bytes, group, number) else {
+        return;
+    };
+    let again = Manifest::decode(&root.encode(), group, number);
+    assert_eq!(again.as_ref(), Ok(&root));
+    for line in root.segments().iter().take(64) {
+        let first = line.segment.first;
+        assert!(root.names_object(&line.segment.object()) && root.link_in(first, first).is_none());
+        let _ = (root.unbroken_before(first), root.first_after(first));
+    }
+    let mut packed = root.clone();
+    let objects = packed.pack(PageSizes::new(2, 2)).objects;
+    assert_eq!(packed.segment_count(), root.segment_count());
+    while let Some(&link) = (packed.links().iter()).find(|link| !root.links().contains(link)) {
+        let name = &link.objects(group)[0];
+        let object = objects.iter().find(|object| object.0 == *name);
+        let page = Page::linked(&object.expect("it was written").1, group, &link);
+        let page = page.expect("a new page is valid");
+        packed.open(&link, page.lines(), page.links());
+    }
+    assert_eq!(packed, root);
 }
 
 /// Decodes the bytes as an object: once without a key, and once with `key` in pieces of `piece`
@@ -97,6 +129,8 @@ pub fn names(text: &str) {
         .map(|location| location.to_string());
     let _ = crate::name::last_of(1, &(crate::name::segments_of(1) + text));
     let _ = crate::name::number_of_edit(1, &(crate::name::edits_of(1) + text));
+    let _ = crate::name::number_of_root(1, &(crate::name::roots_of(1) + text));
+    let _ = crate::name::parts_of_page(1, &(crate::name::pages_of(1) + text));
 }
 
 /// Recomputes the hash at the end of an edit or a snapshot, so that the fuzzer reaches the parser.
@@ -109,6 +143,13 @@ pub fn reseal_text(bytes: &mut Vec<u8>) {
     bytes.truncate(body);
     let hash = ContentHash::of(bytes);
     bytes.extend_from_slice(format!("{{\"blake3\":\"{hash}\"}}\n").as_bytes());
+}
+
+/// Restores the magic and the hash at the start of a page, so that the fuzzer reaches the archive.
+pub fn reseal_page(bytes: &mut [u8]) {
+    if let Some((head, archive)) = bytes.split_at_mut_checked(page::HEAD_BYTES) {
+        head.copy_from_slice(&[&page::MAGIC[..], &ContentHash::of(archive).0].concat());
+    }
 }
 
 /// Recomputes the checksums of an object, as far as its parts can be located.

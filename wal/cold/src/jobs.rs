@@ -10,6 +10,8 @@ pub mod download;
 pub mod groups;
 pub mod inventory;
 pub mod lock_of;
+mod opening;
+mod prune;
 pub mod publish;
 pub mod sweep;
 pub mod upload;

@@ -47,6 +47,7 @@ pub mod limits;
 pub mod location;
 pub mod lookup;
 pub mod manifest;
+mod merging;
 #[cfg(feature = "mutants")]
 pub mod mutants;
 #[cfg(not(feature = "mutants"))]

@@ -19,10 +19,27 @@ pub const GET_BYTES: u64 = 8 << 20;
 /// The maximum size in bytes of a wrapped data key.
 pub const WRAPPED_KEY_BYTES_MAX: usize = 512;
 
-/// The maximum number of segments in one manifest.
+/// The maximum number of segments in a manifest that may not have pages, which is the most that
+/// older versions can read.
 pub const MANIFEST_SEGMENTS_MAX: usize = 1 << 16;
 
-/// The maximum size in bytes of a manifest's edit or snapshot.
+/// The number of segments in a full leaf of a manifest.
+pub(crate) const LEAF_LINES: usize = 256;
+
+/// The number of pages that a full branch of a manifest lists.
+pub(crate) const BRANCH_LINKS: usize = 64;
+
+/// The number of damaged responses after which a page itself counts as damaged.
+pub(crate) const PAGE_READS_MAX: u32 = 3;
+
+/// The number of segments to remove after which an edit opens no further page. Another edit removes
+/// the rest.
+pub(crate) const GONE_PER_EDIT: usize = 1_024;
+
+/// The number of referenced objects after which a partial sweep ends one of its passes.
+pub(crate) const PASS_OBJECTS: u64 = 4_000;
+
+/// The maximum size in bytes of a manifest's edit, snapshot or page.
 pub const MANIFEST_BYTES_MAX: u64 = 32 << 20;
 
 /// The number of refused deletions after which a sweep stops. The remaining objects wait for the

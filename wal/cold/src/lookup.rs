@@ -136,8 +136,8 @@ impl Lookups {
         if let Some(nth) = self.asking.iter().position(waits) {
             match result {
                 Ok(Finished::Published(manifest)) => {
+                    self.search(nth, &manifest);
                     offloads.remember(manifest);
-                    self.asking[nth].stage = LookupStage::Look;
                 }
                 Ok(_) => self.fail(nth, JobError::Confused),
                 Err(error) => self.fail(nth, error),
@@ -166,6 +166,19 @@ impl Lookups {
             }
         }
         None
+    }
+
+    /// Continues a lookup with the manifest that was read for it. The cached one may be newer, and
+    /// may lack the page with the entry.
+    fn search(&mut self, nth: usize, manifest: &Manifest) {
+        let Question { token, index, .. } = self.asking[nth].question;
+        if let Some(stored) = manifest.holding(index) {
+            self.asking[nth].stage = LookupStage::Segment(stored.segment);
+            return;
+        }
+        self.asking.swap_remove(nth);
+        let answer = Answer::Nowhere(manifest.first_after(index));
+        self.answered.push_back((token, Ok(answer)));
     }
 
     /// Passes a downloaded file to the lookups that wait for it, even if it is larger than the
@@ -218,15 +231,13 @@ fn step<S: ObjectStore>(
         let known = offloads.known(group);
         match known.and_then(|manifest| manifest.holding(index)) {
             Some(stored) => asking.stage = LookupStage::Segment(stored.segment),
-            None if asking.reads > 0 => {
-                let later = known.into_iter().flat_map(Manifest::segments);
-                let later = later.map(|stored| stored.segment.first);
-                return Some(Answer::Nowhere(later.filter(|first| *first > index).min()));
-            }
             None => {
                 let known = known.cloned().unwrap_or_else(|| Manifest::empty(group));
                 // If the tier is busy, the next call tries again.
-                if let Ok(job) = offloads.tier().publish(Change::Read, known) {
+                if let Ok(job) = offloads
+                    .tier()
+                    .publish_around(Change::Read, known, index..=index)
+                {
                     asking.reads += 1;
                     asking.stage = LookupStage::Manifest(job);
                 }

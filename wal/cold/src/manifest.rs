@@ -8,23 +8,34 @@
 //!   deleted. Each number therefore has exactly one writer. The manifest is the result of applying
 //!   all edits in order.
 //! - After every 64th edit, the complete manifest is saved as a snapshot, which only saves reads.
+//!   For a large manifest, that edit is a *checkpoint* instead: it names the root of a tree of
+//!   immutable pages, which only saves reads as well. Older versions refuse such an edit, so the
+//!   caller must allow it ([`crate::tier::Tier::allow_pages`]).
 //! - Segments do not overlap. A new segment that covers others replaces them.
 //! - An edit must *release* an object before it is deleted. The order of the edits resolves races
 //!   between a sweep and a writer: a referenced object is not released, and a released object can
 //!   never be referenced.
 
+pub(crate) mod page;
+mod tree;
+
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::limits::MANIFEST_SEGMENTS_MAX;
+use self::page::{Added, Link};
+pub(crate) use self::tree::Checkpoint;
+pub use self::tree::PageSizes;
 use crate::name::{self, ContentHash, Segment};
 
 const FORMAT: &str = "quorate-cold-manifest";
 const EDIT_FORMAT: &str = "quorate-cold-manifest-edit";
 const VERSION: u32 = 1;
+/// The version of an edit that names a root.
+const CHECKPOINT_VERSION: u32 = 2;
 
 /// The number of edits between two snapshots.
 pub const SNAPSHOT_EVERY: u64 = 64;
@@ -54,6 +65,14 @@ pub struct Stored {
 }
 
 impl Retention {
+    /// Returns the Unix time after which the segment expires, if it ever does.
+    pub(crate) const fn end(self) -> Option<u64> {
+        match self {
+            Self::Keep => None,
+            Self::Until(end) | Self::Locked(end) => Some(end),
+        }
+    }
+
     /// Returns the end of the lock in Unix seconds, if there is a lock that ends after `now`.
     #[must_use]
     pub const fn locked_at(self, now: u64) -> Option<u64> {
@@ -68,26 +87,49 @@ impl Stored {
     /// Returns whether the segment's retention has ended at the Unix time `now`.
     #[must_use]
     pub fn is_over(&self, now: u64) -> bool {
-        match self.retention {
-            Retention::Keep => false,
-            Retention::Until(end) | Retention::Locked(end) => now > end,
-        }
+        self.retention.end().is_some_and(|end| now > end)
     }
 }
 
 /// A group's manifest.
-#[derive(Clone, Debug, PartialEq, Eq)]
+///
+/// [`crate::tier::Tier::publish`] returns it with all of its segments. A manifest from
+/// [`crate::tier::Tier::publish_around`] or from the cache of [`crate::offload::Offloads`] may lack
+/// those in pages that nobody needed.
+#[derive(Clone, Debug)]
 pub struct Manifest {
     /// The group whose segments are listed.
     pub group: u64,
     /// The number of the last edit that was applied, or 0 if there is none.
     pub number: u64,
     segments: Vec<Stored>,
+    /// The edits that added each of `segments`.
+    added: Vec<Added>,
+    /// The pages whose segments are not in `segments`.
+    links: Vec<Link>,
+    /// The number of the newest edit that named a root, or 0.
+    checkpoint: u64,
+    /// The same manifest before pages were opened only to be read.
+    closed: Option<Arc<Manifest>>,
+    /// The names of the pages that could not be read.
+    damaged: Vec<String>,
     /// Objects that the last sweep released and that may still exist.
     swept: BTreeSet<String>,
     /// The highest last index among all segments whose objects were ever released.
     swept_upto: u64,
 }
+
+/// Manifests are equal if they list the same, however they were read.
+impl PartialEq for Manifest {
+    fn eq(&self, other: &Self) -> bool {
+        (self.group, self.number, self.swept_upto) == (other.group, other.number, other.swept_upto)
+            && self.segments == other.segments
+            && self.links == other.links
+            && self.swept == other.swept
+    }
+}
+
+impl Eq for Manifest {}
 
 /// Errors in a manifest, or in a change to one.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -117,8 +159,8 @@ pub enum ManifestError {
         /// The last index of the refused segment.
         last: u64,
     },
-    /// The manifest has the maximum number of segments.
-    #[error("the manifest is full; merge segments")]
+    /// The manifest has the most segments that older versions can read, and may not have pages.
+    #[error("the manifest is full; finish the upgrade of all nodes, which removes its limit")]
     Full,
     /// A sweep released the object before an edit could reference it, so the file must be stored
     /// under another name.
@@ -155,6 +197,11 @@ impl Manifest {
             group,
             number: 0,
             segments: Vec::new(),
+            added: Vec::new(),
+            links: Vec::new(),
+            checkpoint: 0,
+            closed: None,
+            damaged: Vec::new(),
             swept: BTreeSet::new(),
             swept_upto: 0,
         }
@@ -195,11 +242,15 @@ impl Manifest {
             .is_some_and(|stored| stored.segment == *segment)
     }
 
-    /// Returns whether the manifest references the object with this name.
+    /// Returns whether the manifest references the object with this name. If only a page that was
+    /// not read could tell, the object counts as referenced.
     #[must_use]
     pub fn names_object(&self, object: &str) -> bool {
-        let by_name = |stored: &Stored| stored.segment.object().as_str().cmp(object);
-        self.segments.binary_search_by(by_name).is_ok()
+        name::range_of(self.group, object).is_some_and(|(first, _)| {
+            let line = self.holding(first);
+            line.is_some_and(|line| line.segment.object() == object)
+                || self.link_in(first, first).is_some()
+        })
     }
 
     /// Returns whether the last sweep released the object with this name.
@@ -229,9 +280,14 @@ impl Manifest {
     /// Adds a segment, which replaces all segments that it covers.
     ///
     /// # Errors
-    /// Fails if the segment partly overlaps another, belongs to another group, or exceeds the limit
-    /// on segments.
+    /// Fails if the segment partly overlaps another, overlaps a page that was not read, or belongs
+    /// to another group.
     pub fn put(&mut self, stored: Stored) -> Result<(), ManifestError> {
+        let to = self.number.saturating_add(1);
+        self.add(stored, Added { from: 1, to })
+    }
+
+    fn add(&mut self, stored: Stored, added: Added) -> Result<(), ManifestError> {
         let Segment {
             group, first, last, ..
         } = stored.segment;
@@ -239,7 +295,7 @@ impl Manifest {
         if group != self.group {
             return Err(ManifestError::Misplaced { group, number: 0 });
         }
-        if first > last {
+        if first > last || self.link_in(first, last).is_some() {
             return Err(overlap);
         }
         let from = self
@@ -254,9 +310,8 @@ impl Manifest {
             return Err(overlap);
         }
         self.segments.splice(from..to, [stored]);
-        if self.segments.len() > MANIFEST_SEGMENTS_MAX {
-            return Err(ManifestError::Full);
-        }
+        self.added.splice(from..to, [added]);
+        self.closed = None;
         Ok(())
     }
 
@@ -298,10 +353,19 @@ impl Manifest {
                 number: edit.number,
             });
         }
-        self.segments
-            .retain(|stored| !edit.gone.contains(&stored.segment.first));
+        if let Some(Link { first, last, .. }) = self.link_touched_by(edit) {
+            return Err(ManifestError::Overlap { first, last });
+        }
+        if !edit.gone.is_empty() {
+            let gone: BTreeSet<u64> = edit.gone.iter().copied().collect();
+            let stays = |stored: &Stored| !gone.contains(&stored.segment.first);
+            let mut lines = self.segments.iter();
+            self.added.retain(|_| lines.next().is_some_and(stays));
+            self.segments.retain(stays);
+        }
         if let Some(stored) = edit.put {
-            self.put(stored)?;
+            let (from, to) = (edit.number, edit.number);
+            self.add(stored, Added { from, to })?;
         }
         if !edit.swept.is_empty() {
             let lasts = edit.swept.iter();
@@ -313,9 +377,12 @@ impl Manifest {
         Ok(())
     }
 
-    /// Encodes the manifest as a snapshot.
+    /// Encodes the manifest as a snapshot, or as a root if it has pages that were not read.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
+        if !self.links.is_empty() {
+            return self.encode_root().1.into();
+        }
         let first = FirstLine {
             format: FORMAT.to_owned(),
             version: VERSION,
@@ -332,11 +399,14 @@ impl Manifest {
         sign(text)
     }
 
-    /// Decodes the snapshot that is stored under this group and number.
+    /// Decodes the snapshot or root that is stored under this group and number.
     ///
     /// # Errors
     /// Fails if it is damaged, has an unknown version, or states another group or number.
     pub fn decode(bytes: &[u8], group: u64, number: u64) -> Result<Self, ManifestError> {
+        if bytes.starts_with(page::MAGIC) {
+            return Ok(Self::decode_root(bytes, group, number)?.1);
+        }
         let mut lines = verified(bytes)?.lines();
         let first: FirstLine = lines
             .next()
@@ -354,7 +424,13 @@ impl Manifest {
         let mut manifest = Self::empty(group);
         for (nth, line) in lines.enumerate() {
             let stored = serde_json::from_str(line).map_err(|_| ManifestError::Line(nth + 2))?;
-            manifest.put(stored)?;
+            manifest.add(
+                stored,
+                Added {
+                    from: 1,
+                    to: number,
+                },
+            )?;
         }
         if manifest.segments.len() != first.segments {
             return Err(ManifestError::Hash);
@@ -394,15 +470,23 @@ struct EditLine {
     gone: Vec<u64>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     swept: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    root: Option<ContentHash>,
 }
 
 impl Edit {
     /// Encodes the edit as text.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
+        self.encode_with(None)
+    }
+
+    /// Encodes the edit, as a checkpoint if it has a root.
+    pub(crate) fn encode_with(&self, root: Option<ContentHash>) -> Vec<u8> {
         let first = EditLine {
             format: EDIT_FORMAT.to_owned(),
-            version: VERSION,
+            version: root.map_or(VERSION, |_| CHECKPOINT_VERSION),
+            root,
             group: self.group,
             number: self.number,
             gone: self.gone.clone(),
@@ -416,12 +500,22 @@ impl Edit {
     /// # Errors
     /// Fails if it is damaged, has an unknown version, or states another group or number.
     pub fn decode(bytes: &[u8], group: u64, number: u64) -> Result<Self, ManifestError> {
+        Ok(Self::decode_with_root(bytes, group, number)?.0)
+    }
+
+    /// Decodes an edit, together with the hash of its root if it is a checkpoint.
+    pub(crate) fn decode_with_root(
+        bytes: &[u8],
+        group: u64,
+        number: u64,
+    ) -> Result<(Self, Option<ContentHash>), ManifestError> {
         let mut lines = verified(bytes)?.lines();
         let first: EditLine = lines
             .next()
             .and_then(|line| serde_json::from_str(line).ok())
             .ok_or(ManifestError::Line(1))?;
-        if first.format != EDIT_FORMAT || first.version != VERSION {
+        let version = first.root.map_or(VERSION, |_| CHECKPOINT_VERSION);
+        if first.format != EDIT_FORMAT || first.version != version {
             return Err(ManifestError::Version(first.version));
         }
         if (first.group, first.number) != (group, number) {
@@ -435,13 +529,14 @@ impl Edit {
         if lines.next().is_some() {
             return Err(ManifestError::Line(3));
         }
-        Ok(Self {
+        let edit = Self {
             group,
             number,
             gone: first.gone,
             put,
             swept: first.swept,
-        })
+        };
+        Ok((edit, first.root))
     }
 }
 

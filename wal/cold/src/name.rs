@@ -5,9 +5,11 @@
 //! v1/{group:016x}/segments/{first:020}-{last:020}-{hash:32 hex}[-{copy:2 hex}]
 //! v1/{group:016x}/manifest/{number:020}
 //! v1/{group:016x}/snapshots/{number:020}
+//! v2/{group:016x}/roots/{number:020}-{hash:32 hex}
+//! v2/{group:016x}/pages/{first:020}-{number:020}-{hash:32 hex}[-01]
 //! ```
 //!
-//! - A group's objects share a prefix. Segments sort by index, and edits and snapshots by number.
+//! - Segments and pages sort by index, and edits, snapshots and roots by number.
 //! - A segment's name contains the first 128 bits of the file's BLAKE3 hash. Two different files
 //!   therefore never share a name, and an object is never overwritten with other content.
 //! - A name that a sweep has released is never used again, because the sweep may pause before it
@@ -138,7 +140,7 @@ impl Segment {
     }
 }
 
-/// Returns the name prefix of all objects of a group.
+/// Returns the name prefix of a group's segments, edits and snapshots.
 #[must_use]
 pub fn all_of(group: u64) -> String {
     format!("v1/{group:016x}/")
@@ -154,13 +156,24 @@ pub fn segments_of(group: u64) -> String {
 /// this group.
 #[must_use]
 pub fn last_of(group: u64, name: &str) -> Option<u64> {
-    let rest = name.strip_prefix(&segments_of(group))?;
-    let (first, rest) = rest.split_once('-')?;
-    let (last, _) = rest.split_once('-')?;
-    let are_indexes = [first, last]
-        .iter()
-        .all(|part| part.len() == 20 && part.bytes().all(|byte| byte.is_ascii_digit()));
-    last.parse().ok().filter(|_| are_indexes)
+    range_of(group, name).map(|(_, last)| last)
+}
+
+/// Returns the first and the last index in the object name of a segment of this group.
+pub(crate) fn range_of(group: u64, name: &str) -> Option<(u64, u64)> {
+    two_numbers(name.strip_prefix(&segments_of(group))?)
+}
+
+/// Splits a number of 20 digits and a hyphen from the start of a text.
+fn leading_number(text: &str) -> Option<(u64, &str)> {
+    let (digits, rest) = text.split_once('-')?;
+    let is_number = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
+    Some((digits.parse().ok().filter(|_| is_number)?, rest))
+}
+
+fn two_numbers(text: &str) -> Option<(u64, u64)> {
+    let (one, rest) = leading_number(text)?;
+    Some((one, leading_number(rest)?.0))
 }
 
 /// Returns the name prefix of all edits of a group's manifest.
@@ -193,6 +206,39 @@ pub fn snapshots_of(group: u64) -> String {
 #[must_use]
 pub fn snapshot(group: u64, number: u64) -> String {
     format!("v1/{group:016x}/snapshots/{number:020}")
+}
+
+/// Returns the name prefix of all roots of a group's manifest.
+pub(crate) fn roots_of(group: u64) -> String {
+    format!("v2/{group:016x}/roots/")
+}
+
+/// Returns the object name of a root that holds the manifest after the edit with this number.
+pub(crate) fn root(group: u64, number: u64, hash: &ContentHash) -> String {
+    let hash = hash.to_string();
+    format!("{}{number:020}-{}", roots_of(group), &hash[..32])
+}
+
+/// Returns the number in the object name of a root of this group.
+pub(crate) fn number_of_root(group: u64, name: &str) -> Option<u64> {
+    Some(leading_number(name.strip_prefix(&roots_of(group))?)?.0)
+}
+
+/// Returns the name prefix of all leaves and branches of a group's manifest.
+pub(crate) fn pages_of(group: u64) -> String {
+    format!("v2/{group:016x}/pages/")
+}
+
+/// Returns the object name of the page that starts at the index `first`, and that was written for
+/// the edit with this number.
+pub(crate) fn page(group: u64, first: u64, number: u64, hash: &ContentHash) -> String {
+    let (pages, hash) = (pages_of(group), hash.to_string());
+    format!("{pages}{first:020}-{number:020}-{}", &hash[..32])
+}
+
+/// Returns the first index and the edit's number in the object name of a page of this group.
+pub(crate) fn parts_of_page(group: u64, name: &str) -> Option<(u64, u64)> {
+    two_numbers(name.strip_prefix(&pages_of(group))?)
 }
 
 #[cfg(test)]

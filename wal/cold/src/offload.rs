@@ -267,7 +267,8 @@ impl<S: ObjectStore> Offloads<S> {
             .any(|moving| moving.segment_upload.group == group)
     }
 
-    /// Returns the group's cached manifest, which may be out of date.
+    /// Returns the group's cached manifest, which may be out of date and may lack the segments in
+    /// pages.
     #[must_use]
     pub fn known(&self, group: u64) -> Option<&Manifest> {
         self.known.get(&group)
@@ -294,7 +295,7 @@ impl<S: ObjectStore> Offloads<S> {
             self.known.pop_first();
         }
         let known = self.known.get(&manifest.group);
-        if known.is_none_or(|known| known.number < manifest.number) {
+        if known.is_none_or(|known| known.number <= manifest.number) {
             self.known.insert(manifest.group, manifest);
         }
     }
@@ -330,8 +331,9 @@ impl Moving {
             return;
         }
         let known = self.manifest.clone();
+        let indexes = self.segment_upload.first..=self.segment_upload.last;
         let begun: Result<JobId, TierBusy> = match &self.stage {
-            UploadStage::Read => tier.publish(Change::Read, known),
+            UploadStage::Read => tier.publish_around(Change::Read, known, indexes),
             UploadStage::Verify(segment) => tier.verify(*segment),
             UploadStage::Upload(segment) => {
                 self.retention = retention;
@@ -341,7 +343,9 @@ impl Moving {
                 );
                 tier.upload_locked(*segment, file, resume, retention.locked_at(second))
             }
-            UploadStage::Publish(segment) => tier.publish(stored(*segment, self.retention), known),
+            UploadStage::Publish(segment) => {
+                tier.publish_around(stored(*segment, self.retention), known, indexes)
+            }
         };
         self.job = begun.ok();
     }
@@ -440,17 +444,8 @@ impl Moving {
     }
 
     fn receipt(&self, segment: Segment) -> Receipt {
-        let before = self.manifest.segments().iter().rev();
-        let before = before.map(|stored| stored.segment);
-        let mut since = segment.first;
-        for other in before.skip_while(|other| other.first >= segment.first) {
-            if other.last + 1 != since {
-                break;
-            }
-            since = other.first;
-        }
         Receipt {
-            since,
+            since: self.manifest.unbroken_before(segment.first),
             segment,
             number: self.manifest.number,
         }

@@ -98,8 +98,11 @@ impl Prefetch {
         }
         let segments = manifest.segments();
         let behind = segments.partition_point(|stored| stored.segment.first <= segment.last);
+        // The segments that follow an unread page are not the next ones.
+        let unread = manifest.link_in(segment.first, u64::MAX);
         segments[behind..]
             .iter()
+            .take_while(|stored| unread.is_none_or(|link| stored.segment.first < link.first))
             .take(ahead)
             .map(|stored| stored.segment)
             .collect()

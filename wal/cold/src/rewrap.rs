@@ -141,6 +141,15 @@ pub(crate) fn beginning(name: &str, bytes: usize) -> Task {
     }
 }
 
+/// Returns the name after which a listing continues. Edits have no keys and never go away, so the
+/// rest of a group's edits is skipped.
+fn past_edits(name: &str) -> String {
+    match name.split_once("/manifest/") {
+        Some((group, _)) => format!("{group}/manifest/{}", u64::MAX).max(name.to_owned()),
+        None => name.to_owned(),
+    }
+}
+
 fn each_key(
     perform: Perform<'_>,
     visit: &mut impl FnMut(Perform<'_>, &str, &DataKey, &WrappedKey) -> Result<(), StoreError>,
@@ -173,7 +182,7 @@ fn each_key(
             }
         }
         match listed.last().filter(|_| has_more) {
-            Some(last) => after = last.name.clone(),
+            Some(last) => after = past_edits(&last.name),
             None => return Ok(objects),
         }
     }

@@ -8,6 +8,7 @@
 //!   busy (backpressure).
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use thiserror::Error;
 
@@ -16,11 +17,11 @@ use crate::jobs::download::Download;
 use crate::jobs::groups::Groups;
 use crate::jobs::inventory::Inventory;
 use crate::jobs::lock_of::LockOf;
-use crate::jobs::publish::{Change, Publish};
-use crate::jobs::sweep::{Sweep, Swept};
+use crate::jobs::publish::{Change, Publish, Wanted};
+use crate::jobs::sweep::{Marks, Sweep, Swept};
 use crate::jobs::upload::{File, Resume, Upload};
 use crate::jobs::{Job, JobError, Step};
-use crate::manifest::{Manifest, Stored};
+use crate::manifest::{Manifest, PageSizes, Stored};
 use crate::name::Segment;
 use crate::retry::{self, ATTEMPTS_MAX};
 use crate::store::{Ended, Listed, ObjectStore, Task};
@@ -120,6 +121,10 @@ pub struct Tier<S> {
     finished: Vec<Ending>,
     counts: TierCounts,
     trouble: Option<String>,
+    /// The groups whose manifests may have pages, with the sizes of new ones.
+    page_sizes: BTreeMap<u64, PageSizes>,
+    /// Where the next partial sweep of each group with pages continues.
+    marks: BTreeMap<u64, Marks>,
 }
 
 impl<S: ObjectStore> Tier<S> {
@@ -137,6 +142,8 @@ impl<S: ObjectStore> Tier<S> {
             ended: Vec::new(),
             finished: Vec::new(),
             trouble: None,
+            page_sizes: BTreeMap::new(),
+            marks: BTreeMap::new(),
             counts: TierCounts {
                 tasks: 0,
                 repeated: 0,
@@ -146,6 +153,13 @@ impl<S: ObjectStore> Tier<S> {
                 downloaded_bytes: 0,
             },
         }
+    }
+
+    /// Lets later jobs move the lines of this group's manifest into pages, which removes its limit
+    /// of [`crate::limits::MANIFEST_SEGMENTS_MAX`] segments. This cannot be undone, and older
+    /// versions then refuse the manifest, so call it only when none of them uses the store.
+    pub fn allow_pages(&mut self, group: u64, sizes: PageSizes) {
+        self.page_sizes.insert(group, sizes);
     }
 
     fn begin(&mut self, kind: Kind, bytes: u64) -> Result<JobId, TierBusy> {
@@ -254,12 +268,39 @@ impl<S: ObjectStore> Tier<S> {
     /// manifest, or [`Manifest::empty`].
     ///
     /// A segment that is added must have been uploaded after `known` was read, under the name that
-    /// [`Manifest::free_name`] returned.
+    /// [`Manifest::free_name`] returned. The result lists all segments, so the job reads every page
+    /// of the manifest.
     ///
     /// # Errors
     /// Fails if the tier is busy.
     pub fn publish(&mut self, change: Change, known: Manifest) -> Result<JobId, TierBusy> {
-        self.begin(Kind::Publish(Box::new(Publish::new(change, known))), 0)
+        self.publish_for(change, known, Wanted::ALL)
+    }
+
+    /// Starts a job like [`Tier::publish`], which reads only the pages that it needs. Its result
+    /// lists the segments that overlap `indexes`, and may lack others.
+    ///
+    /// # Errors
+    /// Fails if the tier is busy.
+    pub fn publish_around(
+        &mut self,
+        change: Change,
+        known: Manifest,
+        indexes: RangeInclusive<u64>,
+    ) -> Result<JobId, TierBusy> {
+        let (first, last) = indexes.into_inner();
+        self.publish_for(change, known, Wanted::Range(first, last))
+    }
+
+    pub(crate) fn publish_for(
+        &mut self,
+        change: Change,
+        known: Manifest,
+        wanted: Wanted,
+    ) -> Result<JobId, TierBusy> {
+        let sizes = self.page_sizes.get(&known.group).copied();
+        let publish = Publish::partial(change, known, wanted, sizes);
+        self.begin(Kind::Publish(Box::new(publish)), 0)
     }
 
     /// Starts a job that deletes the group's unreferenced objects that are older than `grace`
@@ -268,7 +309,23 @@ impl<S: ObjectStore> Tier<S> {
     /// # Errors
     /// Fails if the tier is busy.
     pub fn sweep(&mut self, group: u64, now: u64, grace: u64) -> Result<JobId, TierBusy> {
-        self.begin(Kind::Sweep(Box::new(Sweep::new(group, now, grace))), 0)
+        let sweep = Sweep::new(group, now, grace).with_pages(self.page_sizes.get(&group).copied());
+        self.begin(Kind::Sweep(Box::new(sweep)), 0)
+    }
+
+    /// Starts a sweep that lists only a part of a large group, and continues the previous one.
+    /// `merged` is the first index of a merge since then.
+    pub(crate) fn sweep_part(
+        &mut self,
+        group: u64,
+        now: u64,
+        grace: u64,
+        merged: Option<u64>,
+    ) -> Result<JobId, TierBusy> {
+        let sweep = Sweep::new(group, now, grace)
+            .with_pages(self.page_sizes.get(&group).copied())
+            .partial(self.marks.get(&group).copied(), merged);
+        self.begin(Kind::Sweep(Box::new(sweep)), 0)
     }
 
     /// Starts a job that finds the groups that have any object in the store.
@@ -279,7 +336,8 @@ impl<S: ObjectStore> Tier<S> {
         self.begin(Kind::Groups(Groups::new()), 0)
     }
 
-    /// Starts a job that lists all objects of a group, whether or not its manifest references them.
+    /// Starts a job that lists a group's segments, edits and snapshots, whether or not its manifest
+    /// references them.
     ///
     /// # Errors
     /// Fails if the tier is busy.
@@ -377,6 +435,9 @@ impl<S: ObjectStore> Tier<S> {
     fn finish(&mut self, id: JobId, result: Result<Finished, JobError>) {
         if let Some(running) = self.jobs.remove(&id) {
             self.bytes -= running.bytes;
+            if let Kind::Sweep(sweep) = &running.kind {
+                self.marks.extend(sweep.marks());
+            }
         }
         match &result {
             Ok(Finished::Uploaded(segment)) => self.counts.uploaded_bytes += segment.bytes,

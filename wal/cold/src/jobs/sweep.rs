@@ -1,7 +1,7 @@
 //! The sweep, which is the garbage collection of a group's objects.
 //!
 //! It deletes the objects of expired and merged segments, uploads that were never referenced, and
-//! old snapshots of the manifest.
+//! old snapshots and pages of the manifest.
 //!
 //! ```text
 //! read the manifest -> no later edits? -> list -> an edit releases unreferenced objects -> delete them
@@ -13,14 +13,18 @@
 //! - The grace period only spares uploads in progress and readers of an older manifest.
 //! - If the manifest is absent or lacks edits, the references are unknown and nothing is deleted.
 //! - If the store refuses to delete an object, the sweep counts it and continues.
+//! - A *partial* sweep of a manifest with pages lists a bounded number of referenced objects. It
+//!   makes three passes: from the start, where segments expire; from the oldest recent merge; and
+//!   from a position that moves through the whole log, for everything else.
 
 use std::collections::BTreeSet;
 
-use super::publish::{Change, Publish};
+use super::prune::Prune;
+use super::publish::{Change, Publish, Wanted, firsts_of};
 use super::{Job, JobError, Step};
-use crate::limits::REFUSALS_MAX;
-use crate::manifest::{Manifest, ManifestError, SNAPSHOT_EVERY};
-use crate::name;
+use crate::limits::{PASS_OBJECTS, REFUSALS_MAX};
+use crate::manifest::{Manifest, ManifestError, PageSizes, SNAPSHOT_EVERY};
+use crate::name::{self, ContentHash};
 use crate::store::{Listed, Outcome, StoreError, Task};
 
 /// The result of a sweep.
@@ -34,8 +38,51 @@ pub struct Swept {
     pub young: u64,
     /// The number of unreferenced objects that the store refused to delete.
     pub locked: u64,
-    /// The number of old manifest snapshots that were deleted.
+    /// The number of old snapshots and pages of the manifest that were deleted.
     pub snapshots: u64,
+}
+
+/// The indexes at which the second and the third pass of a partial sweep start.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Marks {
+    recent: u64,
+    roving: u64,
+}
+
+impl Marks {
+    /// Returns the marks of a node that has not swept this group yet. The roving pass starts at a
+    /// position that the time selects, so that frequent restarts leave no part of the log out.
+    fn first(manifest: &Manifest, now: u64) -> Self {
+        let links = manifest.links();
+        let leaves = links.iter().rev().take_while(|link| link.height == 1);
+        let (first, last) = match (links.first(), links.last()) {
+            (Some(first), Some(last)) => (first.first, last.last),
+            _ => (0, 0),
+        };
+        let hash = ContentHash::of(&now.to_le_bytes()).0;
+        let roll = u64::from_le_bytes(std::array::from_fn(|nth| hash[nth]));
+        Self {
+            recent: leaves.last().map_or(last, |leaf| leaf.first),
+            roving: first + roll % (last - first).max(1),
+        }
+    }
+}
+
+/// The progress of a partial sweep.
+#[derive(Default)]
+struct Passes {
+    /// The marks for the next sweep.
+    marks: Option<Marks>,
+    /// The first index of a merge since the last sweep.
+    merged: Option<u64>,
+    /// The index at which each pass starts. It is empty while the manifest has no pages.
+    starts: Vec<u64>,
+    /// The current pass, the referenced objects that it has listed, the first index of its last
+    /// object, and that of its first object that was too young to be deleted.
+    nth: usize,
+    named: u64,
+    reached: u64,
+    young: Option<u64>,
 }
 
 enum SweepState {
@@ -43,9 +90,12 @@ enum SweepState {
     /// Lists the edits after the newest known one, to detect a gap in their numbers.
     Behind,
     List,
+    /// Reads the pages that may name the listed objects.
+    Compare(Box<Publish>, Vec<Listed>),
     /// An edit releases the objects to be deleted.
     GiveUp(Box<Publish>),
     Delete,
+    Prune(Box<Prune>),
     Failed(JobError),
 }
 
@@ -66,6 +116,10 @@ pub struct Sweep {
     refused: BTreeSet<String>,
     swept: Swept,
     state: SweepState,
+    /// The sizes of new pages, if the caller allows pages.
+    sizes: Option<PageSizes>,
+    /// `None` if every object is listed.
+    passes: Option<Passes>,
 }
 
 impl Sweep {
@@ -84,10 +138,79 @@ impl Sweep {
             doomed: BTreeSet::new(),
             refused: BTreeSet::new(),
             swept: Swept::default(),
-            state: SweepState::Manifest(Box::new(Publish::new(
+            state: SweepState::Manifest(Box::new(Publish::partial(
                 Change::Read,
                 Manifest::empty(group),
+                Wanted::Nothing,
+                None,
             ))),
+            sizes: None,
+            passes: None,
+        }
+    }
+
+    /// Lets the sweep's edits move lines into pages of these sizes.
+    pub(crate) const fn with_pages(mut self, sizes: Option<PageSizes>) -> Self {
+        self.sizes = sizes;
+        self
+    }
+
+    /// Makes the sweep partial. `marks` are those that the previous sweep left, and `merged` is the
+    /// first index of a merge since then.
+    pub(crate) fn partial(mut self, marks: Option<Marks>, merged: Option<u64>) -> Self {
+        self.passes = Some(Passes {
+            marks,
+            merged,
+            ..Passes::default()
+        });
+        self
+    }
+
+    /// Returns the group and the marks for its next partial sweep.
+    pub(crate) fn marks(&self) -> Option<(u64, Marks)> {
+        Some((self.group, self.passes.as_ref()?.marks?))
+    }
+
+    fn job(&self, change: Change, wanted: Wanted) -> Box<Publish> {
+        let known = self.manifest.clone();
+        Box::new(Publish::partial(change, known, wanted, self.sizes))
+    }
+
+    /// Chooses where the passes start, if the sweep is partial and the manifest has pages.
+    fn plan_passes(&mut self) {
+        if let Some(passes) = &mut self.passes
+            && !self.manifest.links().is_empty()
+        {
+            let first = || Marks::first(&self.manifest, self.before);
+            let marks = passes.marks.get_or_insert_with(first);
+            marks.recent = marks.recent.min(passes.merged.unwrap_or(u64::MAX));
+            passes.starts = vec![0, marks.recent, marks.roving];
+        }
+    }
+
+    /// Starts the next pass of a partial sweep, if the current one has listed enough.
+    fn end_pass(&mut self) {
+        let Some(passes) = self.passes.as_mut().filter(|one| !one.starts.is_empty()) else {
+            return;
+        };
+        if self.more && passes.named < PASS_OBJECTS {
+            return;
+        }
+        // A first pass that reaches the end has seen everything.
+        let is_all = passes.nth == 0 && !self.more;
+        if let Some(marks) = &mut passes.marks {
+            if passes.nth == 1 || is_all {
+                marks.recent = passes.young.unwrap_or(passes.reached);
+            } else if passes.nth == 2 {
+                marks.roving = if self.more { passes.reached } else { 0 };
+            }
+        }
+        passes.nth += 1;
+        let start = passes.starts.get(passes.nth).filter(|_| !is_all);
+        self.more = start.is_some();
+        if let Some(&start) = start {
+            (passes.named, passes.reached, passes.young) = (0, start, None);
+            self.after = format!("{}{start:020}", name::segments_of(self.group));
         }
     }
 
@@ -107,9 +230,12 @@ impl Sweep {
         let number = |object: &Listed| name::number_of_edit(self.group, &object.name);
         let next = self.manifest.number + 1;
         self.state = match listed.iter().find_map(number) {
-            None => SweepState::List,
+            None => {
+                self.plan_passes();
+                SweepState::List
+            }
             Some(number) if number == next => {
-                SweepState::Manifest(Box::new(Publish::new(Change::Read, self.manifest.clone())))
+                SweepState::Manifest(self.job(Change::Read, Wanted::Nothing))
             }
             Some(_) => SweepState::Failed(JobError::Manifest {
                 name: name::edit(self.group, next),
@@ -118,8 +244,20 @@ impl Sweep {
         };
     }
 
-    fn listed(&mut self, listed: &[Listed], more: bool) {
+    fn listed(&mut self, listed: Vec<Listed>, more: bool) {
         self.more = more && !listed.is_empty();
+        if self.at_snapshots || self.manifest.checkpoint() == 0 {
+            self.compare(&listed);
+        } else {
+            let firsts = firsts_of(self.group, listed.iter().map(|object| &object.name));
+            let publish = self.job(Change::Read, Wanted::Holding(firsts));
+            self.state = SweepState::Compare(publish, listed);
+        }
+    }
+
+    /// Decides which of the listed objects are deleted.
+    fn compare(&mut self, listed: &[Listed]) {
+        self.state = SweepState::List;
         for object in listed {
             let (is_young, name) = (object.written >= self.before, &object.name);
             let is_doomed = if self.at_snapshots {
@@ -128,20 +266,31 @@ impl Sweep {
                 let is_named = self.manifest.names_object(name);
                 self.swept.named += u64::from(is_named);
                 self.swept.young += u64::from(is_young && !is_named);
-                // An object whose name has another form is not ours and is never deleted.
-                !is_named && !is_young && name::last_of(self.group, name).is_some()
+                let range = name::range_of(self.group, name);
+                if let (Some(passes), Some((first, _))) = (&mut self.passes, range) {
+                    passes.named += u64::from(is_named);
+                    passes.reached = first;
+                    passes.young = passes.young.or((is_young && !is_named).then_some(first));
+                }
+                // An object whose name has another form is not ours and is never deleted. Passes
+                // may overlap, so an object may have been refused already.
+                !is_named && !is_young && range.is_some() && !self.refused.contains(name)
             };
             if is_doomed {
                 self.doomed.insert(name.clone());
             }
             self.after.clone_from(name);
         }
-        if !self.doomed.is_empty() && !self.at_snapshots {
+        if self.at_snapshots {
+            return;
+        }
+        self.end_pass();
+        if !self.doomed.is_empty() {
             // Refused objects are listed in the edit again, so that the next sweep needs no new
             // edit for them.
             let objects = self.doomed.union(&self.refused).cloned().collect();
-            let publish = Publish::new(Change::Sweep(objects), self.manifest.clone());
-            self.state = SweepState::GiveUp(Box::new(publish));
+            let wanted = Wanted::Holding(firsts_of(self.group, &self.doomed));
+            self.state = SweepState::GiveUp(self.job(Change::Sweep(objects), wanted));
         }
     }
 
@@ -178,7 +327,10 @@ impl Sweep {
     /// Advances the nested manifest job, if one is running. Returns `None` if the sweep itself can
     /// continue.
     fn publish(&mut self, budget: usize) -> Option<Step<Swept>> {
-        let (SweepState::Manifest(publish) | SweepState::GiveUp(publish)) = &mut self.state else {
+        let (SweepState::Manifest(publish)
+        | SweepState::Compare(publish, _)
+        | SweepState::GiveUp(publish)) = &mut self.state
+        else {
             return None;
         };
         let manifest = match publish.step(budget) {
@@ -189,13 +341,42 @@ impl Sweep {
         };
         if matches!(self.state, SweepState::GiveUp(_)) {
             self.given_up(manifest);
+        } else if let SweepState::Compare(_, listed) = &mut self.state {
+            let listed = std::mem::take(listed);
+            self.read(manifest);
+            self.compare(&listed);
         } else if manifest.number == 0 {
             return Some(Step::Done(self.swept));
         } else {
             self.read(manifest);
             self.state = SweepState::Behind;
         }
-        None
+        // The new state may have a nested job as well.
+        self.publish(budget)
+    }
+
+    /// Deletes old pages, which is the last stage of a sweep.
+    fn prune(&mut self, budget: usize) -> Step<Swept> {
+        if let SweepState::Prune(prune) = &mut self.state {
+            return match prune.step(budget) {
+                Step::Done(deleted) => Step::Done(Swept {
+                    snapshots: self.swept.snapshots + deleted,
+                    ..self.swept
+                }),
+                Step::Ask(task) => Step::Ask(task),
+                Step::Again => Step::Again,
+                Step::Failed(error) => Step::Failed(error),
+            };
+        }
+        let kept = self.manifest.checkpoint().saturating_sub(SNAPSHOT_EVERY);
+        if kept == 0 || self.refused.len() >= REFUSALS_MAX {
+            return Step::Done(self.swept);
+        }
+        let starts = self.passes.as_ref().map(|passes| &passes.starts[..]);
+        let starts = starts.filter(|starts| !starts.is_empty());
+        let prune = Prune::new(self.group, kept, self.before, starts);
+        self.state = SweepState::Prune(Box::new(prune));
+        self.prune(budget)
     }
 }
 
@@ -235,16 +416,20 @@ impl Job for Sweep {
                 after: self.after.clone(),
             });
         }
-        Step::Done(self.swept)
+        self.prune(budget)
     }
 
     fn ended(&mut self, result: Result<Outcome, StoreError>) {
         match (&mut self.state, result) {
-            (SweepState::Manifest(publish) | SweepState::GiveUp(publish), result) => {
-                publish.ended(result)
-            }
+            (
+                SweepState::Manifest(publish)
+                | SweepState::Compare(publish, _)
+                | SweepState::GiveUp(publish),
+                result,
+            ) => publish.ended(result),
+            (SweepState::Prune(prune), result) => prune.ended(result),
             (SweepState::Behind, Ok(Outcome::Listed(listed, _))) => self.behind(&listed),
-            (SweepState::List, Ok(Outcome::Listed(listed, more))) => self.listed(&listed, more),
+            (SweepState::List, Ok(Outcome::Listed(listed, more))) => self.listed(listed, more),
             (SweepState::Delete, Ok(Outcome::Done)) => self.deleted(false),
             (SweepState::Delete, Err(error)) if !error.is_passing() => self.deleted(true),
             (_, Err(error)) => self.state = SweepState::Failed(error.into()),

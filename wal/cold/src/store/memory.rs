@@ -331,7 +331,7 @@ impl Memory {
             };
             let objects = self.objects.range::<str, _>((from, Bound::Unbounded));
             let objects = objects.take_while(|(name, _)| name.starts_with(prefix));
-            objects.map(listed).collect()
+            objects.take(LIST_MAX + 1).map(listed).collect()
         };
         let more = found.len() > LIST_MAX;
         found.truncate(LIST_MAX);

@@ -1,0 +1,38 @@
+//! The rule that says which small segments are merged into one.
+
+use std::mem::discriminant;
+
+use crate::limits::{MERGE_MAX, MERGE_MIN, MERGE_STAY_SPREAD};
+use crate::manifest::{Manifest, Stored};
+
+/// Returns the lowest limit on merged files under which these segments are merged. They must fit
+/// into it together, and each may take a quarter of it. Returns `None` if they are not adjacent or
+/// their retentions differ too much.
+pub(crate) fn bytes_needed(run: &[Stored]) -> Option<u64> {
+    let retention = run.first()?.retention;
+    let (mut sum, mut largest, mut next) = (0_u64, 0, Some(run[0].segment.first));
+    for one in run {
+        let ends = retention.end().zip(one.retention.end());
+        let is_alike = discriminant(&retention) == discriminant(&one.retention)
+            && ends.is_none_or(|(first, other)| first.abs_diff(other) <= MERGE_STAY_SPREAD);
+        if !is_alike || next != Some(one.segment.first) {
+            return None;
+        }
+        sum = sum.checked_add(one.segment.bytes)?;
+        largest = one.segment.bytes.max(largest);
+        next = one.segment.last.checked_add(1);
+    }
+    Some(sum.max(largest.checked_mul(4)?))
+}
+
+/// Returns the first run of segments that can be merged into one file of at most `bytes`. The
+/// result is empty if no run is long enough.
+pub(crate) fn joinable(manifest: &Manifest, bytes: u64) -> &[Stored] {
+    let fits = |run: &[Stored]| bytes_needed(run).is_some_and(|needed| needed <= bytes);
+    let lines = manifest.segments();
+    let Some(from) = lines.windows(MERGE_MIN).position(fits) else {
+        return &[];
+    };
+    let runs = (MERGE_MIN..=MERGE_MAX).map_while(|count| lines.get(from..from + count));
+    runs.take_while(|run| fits(run)).last().unwrap_or_default()
+}
