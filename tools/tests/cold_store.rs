@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use std::sync::Arc;
 
 use cold::location::Location;
-use cold::manifest::{Manifest, Retention};
+use cold::manifest::{Manifest, PageSizes, Retention};
 use cold::name::{ContentHash, Segment};
 use cold::store::remote::Remote;
 use cold::tier::{Finished, JobId, Tier, stored};
@@ -69,6 +69,63 @@ fn quorate(line: &str) -> Output {
 
 fn json(output: &Output) -> Value {
     serde_json::from_slice(&output.stdout).expect("standard output is one JSON document")
+}
+
+/// Stores 64 segments of group 2, with one entry each, under a manifest with pages.
+fn fill_pages(folder: &Path) {
+    let store = Remote::open(&Location::Folder(folder.into()), None, Arc::new(|| {}));
+    let mut tier = Tier::new(store.expect("the folder is there"), false, 64 << 20);
+    tier.allow_pages(2, PageSizes::new(16, 16));
+    let mut known = Manifest::empty(2);
+    for index in 1..=64_u64 {
+        let file = index.to_le_bytes().to_vec();
+        let segment = Segment {
+            group: 2,
+            first: index,
+            last: index,
+            bytes: 8,
+            hash: ContentHash::of(&file),
+            copy: 0,
+        };
+        let id = tier.upload(segment, Arc::new(file), None);
+        finish(&mut tier, id.expect("idle"));
+        let id = tier.publish(stored(segment, Retention::Keep), known);
+        let Finished::Published(manifest) = finish(&mut tier, id.expect("idle")) else {
+            panic!("the result is a manifest");
+        };
+        known = manifest;
+    }
+}
+
+#[test]
+fn a_manifest_with_pages_is_read_whole_and_a_lost_page_is_told() {
+    let folder = tempfile::tempdir().expect("a folder");
+    fill_pages(folder.path());
+    let cold = format!("--cold file://{} --output json", folder.path().display());
+    assert_eq!(
+        json(&quorate(&format!("cold verify {cold}")))["intact"],
+        true
+    );
+    let pages = std::fs::read_dir(folder.path().join("v2/0000000000000002/pages"));
+    let pages = pages.expect("there are pages").flatten();
+    let page = pages.map(|page| page.path()).min().expect("a page");
+    std::fs::remove_file(&page).expect("it is there");
+
+    let listed = json(&quorate(&format!("cold ls {cold}")));
+    assert_eq!(listed["segments"].as_array().map(Vec::len), Some(64));
+    let to = folder.path().join("fetched");
+    quorate(&format!(
+        "cold fetch {cold} --group 2 --index 3 --to {}",
+        to.display()
+    ));
+    assert_eq!(std::fs::read(&to).ok(), Some(3_u64.to_le_bytes().to_vec()));
+    let verified = quorate(&format!("cold verify {cold}"));
+    assert_eq!(verified.status.code(), Some(3));
+    let report = json(&verified);
+    let told = report["manifests"][0]["object"].as_str().expect("a name");
+    assert_eq!(folder.path().join(told), page);
+    assert_eq!(report["unnamed_objects"], 0);
+    assert!(!page.exists(), "the commands change nothing");
 }
 
 #[test]

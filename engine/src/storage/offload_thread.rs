@@ -24,6 +24,7 @@ use cold::key::{FileKeeper, KeyKeeper};
 use cold::limits::LOOKUPS_MAX;
 use cold::location::Location;
 use cold::lookup::{Answer, Question};
+use cold::manifest::PageSizes;
 use cold::offload::{Offloads, Policy, UPLOADS_MAX};
 use cold::scheduler::{Scheduler, SchedulerCounts};
 use cold::store::remote::{OpenError, Remote};
@@ -103,6 +104,8 @@ impl Counters {
 enum Order {
     /// Upload a core's sealed segment.
     Store(Arc<Core>, Upload),
+    /// Let the manifest of this group have pages.
+    AllowPages(u64),
     /// Find the file that holds an entry. The numbers are the core's token, the group and the
     /// entry's index.
     Find(Arc<Core>, u64, u64, u64),
@@ -295,6 +298,11 @@ impl StoreClient for OffloadClient {
         }
     }
 
+    fn allow_pages(&mut self, group: u64) {
+        // If the thread has ended, nothing is uploaded any more.
+        let _ = self.offload_thread.0.orders.send(Order::AllowPages(group));
+    }
+
     fn poll(&mut self, upload_results: &mut Vec<UploadResult>) {
         while let Ok(upload_result) = self.answers.try_recv() {
             self.waiting -= 1;
@@ -375,6 +383,10 @@ impl Work {
             let second = SystemClock.wall() / 1_000_000_000;
             match order {
                 Ok(Order::Store(core, upload)) => self.pending_uploads.push_back((core, upload)),
+                Ok(Order::AllowPages(group)) => {
+                    let tier = self.scheduler.offloads().tier();
+                    tier.allow_pages(group, PageSizes::USUAL);
+                }
                 Ok(Order::Find(core, token, group, index)) => {
                     let question = Question {
                         token,

@@ -15,7 +15,7 @@ use cold::chores::Plan;
 use cold::jobs::publish::Change;
 use cold::limits::TASKS_MAX;
 use cold::lookup::{Answer, Question};
-use cold::manifest::Manifest;
+use cold::manifest::{Manifest, PageSizes};
 use cold::name::Segment;
 use cold::offload::{Offloads, Policy};
 use cold::scheduler::Scheduler;
@@ -44,6 +44,8 @@ const CACHE_BYTES: u64 = 1 << 20;
 /// group's chores. Both are in seconds, and short enough to take effect within a run.
 const GRACE: u64 = 8;
 const EVERY: u64 = 2;
+/// The sizes of a manifest's pages, which are small enough to make a tree within a run.
+const PAGE_SIZES: PageSizes = PageSizes::new(2, 2);
 /// The interval at which the client polls while operations wait for a retry, as in production.
 const PATIENCE_NS: u64 = 50 * MILLISECOND;
 
@@ -373,6 +375,11 @@ impl StoreClient for SimStoreClient {
         }
         worker.groups.insert(token, upload.group);
         Ok(())
+    }
+
+    fn allow_pages(&mut self, group: u64) {
+        let scheduler = &mut self.0.borrow_mut().scheduler;
+        scheduler.offloads().tier().allow_pages(group, PAGE_SIZES);
     }
 
     fn poll(&mut self, upload_results: &mut Vec<UploadResult>) {

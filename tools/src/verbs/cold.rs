@@ -2,6 +2,7 @@
 //! nothing there.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
@@ -124,7 +125,7 @@ struct Report {
     unnamed_objects: u64,
 }
 
-/// A missing or damaged edit of a group's manifest.
+/// A missing or damaged edit or page of a group's manifest.
 #[derive(Serialize)]
 struct Damage {
     object: String,
@@ -138,6 +139,9 @@ const BRING_BACK: &str = "bring the object back from another copy of the store: 
 
 /// The remedy for a manifest that cannot be read.
 const BRING_EDIT_BACK: &str = "bring the object back from another copy of the store, under the same name: without this edit the manifest's list of segments is unknown; the nodes keep their files meanwhile";
+
+/// The remedy for a page of a manifest that cannot be read.
+const BRING_PAGE_BACK: &str = "no entry is lost, but reading the manifest takes longer; bring the object back from another copy of the store, or wait until the group's leader needs it and replaces it";
 
 /// The hint for a store that holds nothing.
 const NOTHING: &str = "  if nodes have stored entries (see quorate status), the address is wrong: compare it, its prefix and its region with their --cold";
@@ -257,8 +261,11 @@ impl Session {
         Failure::new(entry, error.to_string(), self.place.clone())
     }
 
-    fn manifest(&mut self, group: u64) -> Result<Manifest, Failure> {
-        let job = self.tier.publish(Change::Read, Manifest::empty(group));
+    /// Reads a group's manifest, with at least the segments that overlap `indexes`.
+    fn manifest(&mut self, group: u64, indexes: RangeInclusive<u64>) -> Result<Manifest, Failure> {
+        let job = self
+            .tier
+            .publish_around(Change::Read, Manifest::empty(group), indexes);
         match self.finish(job) {
             Ok(Finished::Published(manifest)) => Ok(manifest),
             Ok(_) => Err(self.failure(&JobError::Confused)),
@@ -281,7 +288,7 @@ impl Session {
     fn list(&mut self, group: Option<u64>, output: Output) -> Result<Answer, Failure> {
         let mut report = self.report();
         for group in self.groups(group)? {
-            let manifest = self.manifest(group)?;
+            let manifest = self.manifest(group, 0..=u64::MAX)?;
             let stored = manifest.segments().iter();
             report
                 .segments
@@ -345,6 +352,13 @@ impl Session {
                 what_to_do: WITHOUT_MANIFEST,
             });
         }
+        let pages = manifest.iter().flat_map(Manifest::damaged_pages);
+        report.manifests.extend(pages.map(|page| Damage {
+            object: page.clone(),
+            group,
+            damage: "this page of the manifest is missing or damaged".to_owned(),
+            what_to_do: BRING_PAGE_BACK,
+        }));
         let stored = manifest.map_or_else(Vec::new, |manifest| manifest.segments().to_vec());
         let names: BTreeSet<String> = stored.iter().map(|one| one.segment.object()).collect();
         let segments = all.iter().map(|object| &object.name);
@@ -416,7 +430,7 @@ impl Session {
         to: &PathBuf,
         output: Output,
     ) -> Result<Answer, Failure> {
-        let manifest = self.manifest(group)?;
+        let manifest = self.manifest(group, index..=index)?;
         let Some(stored) = manifest.holding(index).copied() else {
             let cause = format!("group {group} has no segment with index {index}");
             let place = self.place.clone();

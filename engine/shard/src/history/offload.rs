@@ -18,6 +18,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raft::effects::Role;
 use raft::ids::{Index, Term, Time};
+use raft::levels::MANIFEST_PAGES_LEVEL;
 use rustc_hash::FxHashMap;
 use wal::Device;
 use wal::archive::Contents;
@@ -130,6 +131,10 @@ pub trait StoreClient {
     /// # Errors
     /// Returns the upload if too many are waiting. The caller should offer it again later.
     fn offer(&mut self, upload: Upload) -> Result<(), Upload>;
+
+    /// Tells the client that all nodes can read a manifest with pages, so that this group's manifest
+    /// may grow without a limit. It is called before each upload from that level on.
+    fn allow_pages(&mut self, _group: u64) {}
 
     /// Appends the results of the uploads that have finished to `upload_results`.
     fn poll(&mut self, upload_results: &mut Vec<UploadResult>);
@@ -341,6 +346,9 @@ impl Histories {
             .store_client
             .as_mut()
             .expect("who offers has one");
+        if replica.level >= MANIFEST_PAGES_LEVEL {
+            store_client.allow_pages(upload.group);
+        }
         if store_client.offer(upload).is_ok() {
             self.offloading.under_way.insert(slot, ());
         } else {

@@ -4,6 +4,7 @@
 //! and leader changes in between.
 
 use net::request::Status;
+use raft::levels::MANIFEST_PAGES_LEVEL;
 use sealed::Codec;
 use shard::sealed_segments::History;
 use wal::device::memory::Crash;
@@ -104,6 +105,19 @@ impl Cut {
         for node in 1..=self.nodes {
             assert!(found.starts_with(&whole_history(&self.world, node, 0)));
         }
+    }
+}
+
+#[test]
+fn the_manifest_may_have_pages_only_from_their_level_on() {
+    for level in [MANIFEST_PAGES_LEVEL - 1, MANIFEST_PAGES_LEVEL] {
+        let mut cut = Cut::new(3, Vault::default());
+        (1..=3).for_each(|node| cut.world.shard_mut(node).hold_level(level));
+        while cut.vault.steps() < 2 {
+            cut.goes_on(1, 100);
+            assert!(cut.sent < 600, "nothing is uploaded");
+        }
+        assert_eq!(cut.vault.allows_pages(), level == MANIFEST_PAGES_LEVEL);
     }
 }
 

@@ -29,6 +29,8 @@ struct Inner {
     is_down: bool,
     /// The number of times that chores were requested for each group.
     tended: BTreeMap<u64, u64>,
+    /// True once a shard has allowed pages in a manifest.
+    allows_pages: bool,
 }
 
 /// A handle to the in-memory object store. All clones share the same store.
@@ -109,6 +111,10 @@ impl Vault {
         let mut inner = self.0.borrow_mut();
         let is_kept = |of: u64, last: u64| of != group || last > upto;
         inner.files.retain(|(of, _), (last, _)| is_kept(*of, *last));
+    }
+
+    pub(crate) fn allows_pages(&self) -> bool {
+        self.0.borrow().allows_pages
     }
 
     pub(crate) fn steps(&self) -> u64 {
@@ -197,6 +203,10 @@ impl StoreClient for VaultClient {
         }
         waiting.push((self.number, upload));
         Ok(())
+    }
+
+    fn allow_pages(&mut self, _group: u64) {
+        self.vault.0.borrow_mut().allows_pages = true;
     }
 
     fn poll(&mut self, upload_results: &mut Vec<UploadResult>) {
