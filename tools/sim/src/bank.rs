@@ -6,6 +6,7 @@
 //!   small and large batches.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 use ledger::account::{Account, AccountFlags};
@@ -30,6 +31,9 @@ use crate::verdict::Scope;
 const ACCOUNTS: u64 = 12;
 /// The maximum length of each list of past requests or transfers that a client keeps for a group.
 const REMEMBERED: usize = 64;
+/// The seeds whose lookups of accounts are long enough to take several slices. The other seeds keep
+/// their recorded runs.
+const LONG_LOOKUPS: Range<u64> = 8_000_100..9_000_000;
 
 /// The generator of `bank` requests. There is one per client.
 #[derive(Debug)]
@@ -43,6 +47,8 @@ pub struct BankWorkload {
     /// True if the client occasionally changes credit limits. Only one seed in four does, so that
     /// the other seeds keep their recorded runs.
     changes_limits: bool,
+    /// The maximum number of ids in a lookup of accounts.
+    lookup_ids_max: u64,
     /// True if the client occasionally registers a session.
     pub registers: bool,
     groups_known: BTreeMap<u64, GroupKnowledge>,
@@ -75,6 +81,10 @@ impl BankWorkload {
             requests: 0,
             transfers: 0,
             changes_limits: seed % 4 == 3,
+            lookup_ids_max: match LONG_LOOKUPS.contains(&seed) {
+                true => 200,
+                false => ACCOUNTS,
+            },
             registers: false,
             groups_known: BTreeMap::new(),
         }
@@ -193,7 +203,7 @@ impl BankWorkload {
     }
 
     fn account_ids(&mut self, group: u64) -> Bytes {
-        let count = self.chance.between(1, ACCOUNTS);
+        let count = self.chance.between(1, self.lookup_ids_max);
         // The range includes one account that does not exist.
         let ids: Vec<U128> = (0..count)
             .map(|_| U128::new(account_id(group, self.chance.below(ACCOUNTS + 1))))

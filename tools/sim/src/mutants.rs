@@ -347,10 +347,7 @@ mod list {
         (
             "books-mix-moments-in-a-read",
             Books(B::SlicesMixMoments),
-            &[
-                8_000_000, 8_000_001, 8_000_002, 8_000_003, 8_000_004, 8_000_005, 8_000_006,
-                8_000_007, 8_000_008,
-            ],
+            &[8_000_101],
         ),
         ("books-never-expire", Books(B::ExpiryForgotten), &[0]),
         (

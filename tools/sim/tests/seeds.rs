@@ -48,7 +48,7 @@ fn thirty_seeds_of_twenty_seconds_keep_all_promises() {
 /// From this seed on, entries are applied between any two steps of a read.
 #[test]
 fn reads_in_slices_show_the_state_at_their_index() {
-    for seed in SMALL_CHAPTERS..SMALL_CHAPTERS + 2 {
+    for seed in [SMALL_CHAPTERS, SMALL_CHAPTERS + 101] {
         let mut asked = asked(3, 3);
         asked.rate = Some(400);
         assert!(check(seed, &asked).numbers.answered > 200);
