@@ -141,7 +141,8 @@ impl World {
                     self.replace_next(left);
                 }
                 Repair::StandingIn(original) => {
-                    if has_recovered && self.put_back(original) {
+                    let has_ended = has_recovered && self.put_back(original);
+                    if has_ended {
                         repair = Repair::ByItself;
                     }
                 }
