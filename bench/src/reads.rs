@@ -55,7 +55,7 @@ pub struct ReadsReport {
     pub p99_ratio: f64,
     /// The number of elections during the measurement.
     pub elections: u64,
-    /// What became of each kind of read.
+    /// The results of each kind of read.
     pub queries: Vec<QueryReport>,
 }
 

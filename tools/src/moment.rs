@@ -54,7 +54,8 @@ enum Form {
     DaysAgo(i32),
     /// The days from a date on.
     Days(Date, Span),
-    /// What a clock shows, its offset if the text has one, and the nanoseconds that it stands for.
+    /// A local date and time, its UTC offset if the text has one, and the length in nanoseconds of
+    /// the interval that the text denotes.
     Clock(DateTime, Option<Offset>, u64),
 }
 

@@ -27,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval at which a reader that waits for a reply checks whether it should stop.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// What became of one kind of read.
+/// The numbers of answers and refusals for one kind of read, and its latency.
 #[derive(Clone, Debug, Default, Serialize)]
 #[non_exhaustive]
 pub struct QueryReport {

@@ -38,7 +38,7 @@ pub struct Asker {
     pub number: u64,
 }
 
-/// What a read may cost, as far as that is known before it begins.
+/// An estimate made before a read runs: the maximum size of its reply, and whether it is a scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QueryCost {

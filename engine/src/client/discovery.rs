@@ -19,7 +19,7 @@ use crate::config::{Layout, NodeAddress};
 use crate::network::addresses::place::Place;
 use crate::network::tls::Tls;
 
-/// How long further nodes are waited for when one has answered.
+/// The time for which the client waits for further nodes after the first one has answered.
 const PATIENCE_MORE: Duration = Duration::from_millis(500);
 
 /// A cluster as a client has found it: its layout, and where to look for its nodes again.

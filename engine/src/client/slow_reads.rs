@@ -12,7 +12,7 @@ use super::left;
 use crate::config::clock::SystemClock;
 
 /// The wait for the reply to one request. Halfway through, it probes the request. If that is a read
-/// in progress, the wait begins anew.
+/// in progress, the timeout restarts.
 pub(super) struct Wait {
     probe: RequestHead,
     /// The time at which the wait ends, and the time beyond which it is not extended.

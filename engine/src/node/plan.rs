@@ -1,5 +1,5 @@
-//! What follows from a node's settings and its data folder, and the check of settings that starts
-//! nothing.
+//! Derives a node's configuration from its settings and its data folder, and validates the settings
+//! without starting the node.
 //!
 //! A start and a check both make a [`Plan`], so a rule that is added there holds for both. Where a
 //! start takes a port or writes to a folder, the check tries whether it could.

@@ -95,7 +95,8 @@ pub struct LedgerClient {
     worker: Arc<Worker>,
     /// The worker for reads. It is the same as `worker` unless a consistency option is set.
     reader: Arc<Worker>,
-    /// What is needed to start further workers, or `None` if the client uses gateways.
+    /// The discovered cluster, to which further workers connect. It is `None` if the client uses
+    /// gateways.
     cluster: Option<Arc<Discovery>>,
 }
 

@@ -1,4 +1,5 @@
-//! What a process trusts at this moment, which decides whether an open connection may go on.
+//! Decides whether an open connection may stay open, by checking that its certificate is still
+//! trusted.
 //!
 //! A connection ends when the other side's certificate is revoked, when a certificate of its chain
 //! ends, or when its root is no longer trusted.

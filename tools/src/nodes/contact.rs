@@ -32,7 +32,7 @@ pub(crate) struct Contact {
     pub(crate) tls: Option<Tls>,
 }
 
-/// What a node's settings and its data folder say about its cluster.
+/// The details for contacting a cluster, read from a node's settings file and data folder.
 struct Settings {
     cluster: u64,
     /// The node's own addresses, followed by those that the other nodes had when it was formatted.

@@ -19,7 +19,7 @@ const HOSTILE: &str = "a\x1b[2J\x1b]0;t\x07\u{9b}1m\r\u{202e}z";
 const U32_MAX: &str = "4294967295";
 const U64_MAX: &str = "18446744073709551615";
 
-/// What a command needs besides the cluster, the addresses and the data folder, which come from the
+/// Each command's required arguments. The cluster, the addresses and the data folder come from the
 /// environment. Commands that would run for long lack a file, and end after they have checked their
 /// flags.
 const NEEDS: &str = "\

@@ -123,7 +123,7 @@ pub struct Tier<S> {
     trouble: Option<String>,
     /// The groups whose manifests may have pages, with the sizes of new ones.
     page_sizes: BTreeMap<u64, PageSizes>,
-    /// Where the next partial sweep of each group with pages continues.
+    /// The positions at which the next partial sweep continues, for each group that has pages.
     marks: BTreeMap<u64, Marks>,
 }
 

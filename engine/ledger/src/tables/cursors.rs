@@ -15,7 +15,7 @@ use crate::tables::books::Books;
 /// The maximum number of cursors that are parked in one table.
 const PARKED_MAX: usize = 4;
 
-/// What a cursor works with during one slice.
+/// The tables, the request, the reply buffer and the work budget of one slice of a read.
 pub(crate) struct Slice<'a> {
     pub(crate) books: &'a Books,
     /// The body of the request.

@@ -1,4 +1,4 @@
-//! What a core knows about the encryption at rest of its own node and of its peers.
+//! Records whether this node and its peers encrypt their data at rest, and with which keys.
 //!
 //! Each node encrypts with keys of its own, and Raft works whatever they are. So nothing would show
 //! that a node lacks keys, or that it cannot read the objects that the others store.

@@ -13,7 +13,7 @@ use crate::telemetry::trouble::Trouble;
 
 const DAY: u64 = 86_400;
 
-/// How near the end of a certificate is.
+/// The urgency of a certificate's expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Urgency {
     Warning,

@@ -214,7 +214,7 @@ impl Gateways {
                 Message::Reply(reply) => (reply.client, Some((reply.number, reply.operation))),
                 Message::Eviction(eviction) => (eviction.client, None),
                 Message::Pong(pong) if pong.sent_at == READING => {
-                    // The gateway reaches the cluster, so another one would only begin anew.
+                    // The read is still running, and another gateway would only restart it.
                     self.open.values_mut().for_each(|open| open.sent_at = now);
                     continue;
                 }

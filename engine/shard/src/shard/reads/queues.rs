@@ -126,7 +126,7 @@ impl Kind {
     }
 }
 
-/// What a turn of the reads works with.
+/// The parts of the shard that reads borrow while they run at the end of a turn.
 pub(crate) struct Serving<'a, M> {
     pub(crate) replicas: &'a mut [Replica<M>],
     pub(crate) replies: &'a mut Replies,
