@@ -67,6 +67,24 @@ impl Default for QueryCost {
     }
 }
 
+/// The entries up to which a group's leader stores the log and a snapshot for a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BackupMark {
+    /// The newest applied entry that asks for the log to be stored.
+    pub index: Index,
+    /// The newest applied entry that also asks for a snapshot.
+    pub snapshot_at: Option<Index>,
+}
+
+impl BackupMark {
+    /// Creates a mark from the values of its fields.
+    #[must_use]
+    pub const fn new(index: Index, snapshot_at: Option<Index>) -> Self {
+        Self { index, snapshot_at }
+    }
+}
+
 /// Whatever a state machine needs to continue a read. It is `None` before the first slice, and is
 /// dropped when the read ends or is abandoned.
 pub type QueryProgress = Option<Box<dyn Any + Send>>;
@@ -241,6 +259,13 @@ pub trait StateMachine {
     /// cross-group transaction. It is called often and must be as cheap as reading a counter.
     fn is_unfinished(&self) -> bool {
         false
+    }
+
+    /// Returns how far a leader with an object store must upload the group's log without waiting
+    /// for its truncation. The mark need not survive a restart, because whoever waits for the upload
+    /// sets another. The method is called often and must be as cheap as reading a counter.
+    fn backup_mark(&self) -> Option<BackupMark> {
+        None
     }
 
     /// Begins a snapshot of the current state, and discards any unfinished one. Commands may be

@@ -450,6 +450,10 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
         self.inner.time()
     }
 
+    fn backup_mark(&self) -> Option<raft::state_machine::BackupMark> {
+        self.inner.backup_mark()
+    }
+
     fn is_unfinished(&self) -> bool {
         self.inner.is_unfinished()
     }

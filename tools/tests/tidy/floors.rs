@@ -10,7 +10,7 @@ use toml::{Table, Value};
 use super::tree::{Finding, Tree};
 
 /// The crates that the `engine` crate may import.
-const BELOW_THE_ENGINE: [&str; 9] = [
+const BELOW_THE_ENGINE: [&str; 10] = [
     "wal",
     "wal/sealed",
     "wal/cold",
@@ -20,11 +20,12 @@ const BELOW_THE_ENGINE: [&str; 9] = [
     "engine/ledger",
     "engine/transaction",
     "engine/shard",
+    "engine/backup",
 ];
 
 /// Each member of the workspace, with the crates that it may import (docs/architecture.md,
 /// "Crates").
-const PLAN: [(&str, &[&str]); 15] = [
+const PLAN: [(&str, &[&str]); 16] = [
     ("wal", &[]),
     ("wal/sealed", &[]),
     ("wal/cold", &[]),
@@ -36,6 +37,18 @@ const PLAN: [(&str, &[&str]); 15] = [
     (
         "engine/shard",
         &["wal", "wal/sealed", "net", "engine/raft", "engine/rows"],
+    ),
+    (
+        "engine/backup",
+        &[
+            "wal",
+            "wal/sealed",
+            "wal/cold",
+            "engine/raft",
+            "engine/ledger",
+            "engine/transaction",
+            "engine/shard",
+        ],
     ),
     ("engine", &BELOW_THE_ENGINE),
     ("engine/c", &["engine/ledger", "engine"]),
@@ -51,6 +64,7 @@ const PLAN: [(&str, &[&str]); 15] = [
             "engine/ledger",
             "engine/transaction",
             "engine/shard",
+            "engine/backup",
             "engine",
             "tools/admin",
         ],
@@ -74,6 +88,7 @@ const PLAN: [(&str, &[&str]); 15] = [
             "net",
             "engine/ledger",
             "engine/transaction",
+            "engine/backup",
             "engine",
             "tools/admin",
             "bench",

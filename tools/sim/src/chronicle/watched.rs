@@ -149,6 +149,10 @@ impl StateMachine for Watched {
             .map_or(Vec::new(), |kept| kept.due_body(operation))
     }
 
+    fn backup_mark(&self) -> Option<raft::state_machine::BackupMark> {
+        self.machine.kept()?.backup_mark()
+    }
+
     fn is_unfinished(&self) -> bool {
         self.machine.kept().is_some_and(StateMachine::is_unfinished)
     }

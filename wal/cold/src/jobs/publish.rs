@@ -228,6 +228,14 @@ impl Publish {
         }
     }
 
+    /// Creates a job that changes nothing. Its result lists the segments that overlap `indexes`, and
+    /// may lack others.
+    #[must_use]
+    pub fn reading(known: Manifest, indexes: std::ops::RangeInclusive<u64>) -> Self {
+        let (first, last) = indexes.into_inner();
+        Self::partial(Change::Read, known, Wanted::Range(first, last), None)
+    }
+
     /// Creates a job that reads only the pages that it needs. It starts to move lines into pages if
     /// it has their `sizes`.
     pub(crate) fn partial(

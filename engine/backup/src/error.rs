@@ -1,0 +1,65 @@
+//! The reasons why an object of the backup cannot be read or written.
+
+use cold::jobs::JobError;
+use cold::store::StoreError;
+
+/// The reason why an object cannot be read or written.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ObjectError {
+    /// The store does not have the object with this name.
+    #[error("the object {0} is missing")]
+    Missing(String),
+    /// The object does not have the content that its name or its checksums promise.
+    #[error("the object {name} is damaged: {cause}")]
+    Damaged {
+        /// The name of the object.
+        name: String,
+        /// The defect of the object.
+        cause: String,
+    },
+    /// The store or the key provider failed.
+    #[error("{name}: {source}")]
+    Store {
+        /// The name of the object, or the prefix of a listing.
+        name: String,
+        /// The error of the store or of the key provider.
+        source: StoreError,
+    },
+}
+
+impl ObjectError {
+    /// Returns the error for a damaged object.
+    #[must_use]
+    pub fn damaged(name: &str, cause: impl ToString) -> Self {
+        let (name, cause) = (name.to_owned(), cause.to_string());
+        Self::Damaged { name, cause }
+    }
+
+    /// Returns the error for a request about the object `name` that failed.
+    #[must_use]
+    pub fn of_task(name: &str, source: StoreError) -> Self {
+        let name = name.to_owned();
+        match source {
+            StoreError::NotFound => Self::Missing(name),
+            source => Self::Store { name, source },
+        }
+    }
+
+    /// Returns the error for a job of the cold tier that failed on the object `name`.
+    #[must_use]
+    pub fn of_job(name: &str, error: JobError) -> Self {
+        match error {
+            JobError::Store(source) => Self::of_task(name, source),
+            JobError::Object { name, error } => Self::damaged(&name, error),
+            JobError::Manifest { name, error } => Self::damaged(&name, error),
+            other => Self::damaged(name, other),
+        }
+    }
+
+    /// Returns true if the object itself is lost, so that trying again cannot help.
+    #[must_use]
+    pub const fn is_loss(&self) -> bool {
+        matches!(self, Self::Missing(_) | Self::Damaged { .. })
+    }
+}

@@ -1,0 +1,120 @@
+//! A moment, which is the object that makes a time restorable.
+//!
+//! A group's part of the time T consists of its entries up to the moment's index, as far as their
+//! first timestamp is at most T. This holds for the moment's own time and for every earlier one.
+
+use cold::name::ContentHash;
+use rkyv::rancor::Failure;
+use rkyv::{Archive, Deserialize, Serialize};
+
+use crate::error::ObjectError;
+use crate::name;
+use crate::runner::Store;
+
+const MAGIC: &[u8; 8] = b"QRTMOMT1";
+
+/// The settings of the cluster that made a backup.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Source {
+    /// The cluster's number.
+    pub cluster: u64,
+    /// The number of cores on each node.
+    pub cores: u32,
+    /// The limit on a group's accounts with which the cluster was formatted.
+    pub accounts_max: u64,
+    /// The limit on a group's transfers with which the cluster was formatted.
+    pub transfers_max: u64,
+}
+
+/// The last entry of one group that belongs to a moment. That entry is a *mark*.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Mark {
+    /// The index of the entry.
+    pub index: u64,
+    /// The ledger's time after the entry, in nanoseconds since the Unix epoch.
+    pub time: u64,
+    /// The ledger's digest just before the entry, against which a replay is checked.
+    pub digest: u128,
+}
+
+/// The statement that the store has everything that is needed to restore a time.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Moment {
+    /// The cluster that made the moment.
+    pub source: Source,
+    /// The time in nanoseconds since the Unix epoch.
+    pub time: u64,
+    /// One mark for each group of the cluster, in the order of the groups.
+    pub marks: Vec<Mark>,
+}
+
+impl Moment {
+    /// Returns the content of the moment's object.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let archive = rkyv::to_bytes::<Failure>(self).expect("a moment is far below 2 GiB");
+        [&MAGIC[..], &archive].concat()
+    }
+
+    /// Validates the content of a moment's object, and returns the archive within it.
+    #[must_use]
+    pub fn access(content: &[u8]) -> Option<&ArchivedMoment> {
+        let moment = rkyv::access::<ArchivedMoment, Failure>(content.strip_prefix(MAGIC)?).ok()?;
+        (!moment.marks.is_empty()).then_some(moment)
+    }
+
+    /// Stores the moment and reads it back.
+    ///
+    /// # Errors
+    /// Fails if the store fails, or has another moment at this time.
+    pub async fn put(&self, store: &Store) -> Result<(), ObjectError> {
+        let (name, content) = (name::moment(self.time), self.encode());
+        store.put(&name, &content, ContentHash::of(&content)).await
+    }
+}
+
+/// A validated moment from the store, which is read in place.
+#[derive(Clone, Debug)]
+pub struct StoredMoment(Vec<u8>);
+
+impl StoredMoment {
+    /// Reads the moment at exactly this time.
+    ///
+    /// # Errors
+    /// Fails if the object is missing or damaged, or if the store or the key provider fails.
+    pub async fn get(store: &Store, time: u64) -> Result<Self, ObjectError> {
+        let name = name::moment(time);
+        let content = store.get(&name).await?;
+        match Moment::access(&content) {
+            Some(moment) if moment.time == time => Ok(Self(content)),
+            _ => Err(ObjectError::damaged(&name, "it is not this moment")),
+        }
+    }
+
+    /// Returns the archive.
+    #[must_use]
+    pub fn archive(&self) -> &ArchivedMoment {
+        Moment::access(&self.0).expect("it was validated")
+    }
+
+    /// Returns the time in nanoseconds since the Unix epoch.
+    #[must_use]
+    pub fn time(&self) -> u64 {
+        self.archive().time.to_native()
+    }
+
+    /// Returns the cluster that made the moment.
+    #[must_use]
+    pub fn source(&self) -> Source {
+        rkyv::deserialize::<_, Failure>(&self.archive().source).expect("it has only numbers")
+    }
+
+    /// Returns the mark of each group, in the order of the groups.
+    pub fn marks(&self) -> impl ExactSizeIterator<Item = Mark> {
+        let read = |mark| rkyv::deserialize::<_, Failure>(mark).expect("it has only numbers");
+        self.archive().marks.iter().map(read)
+    }
+}

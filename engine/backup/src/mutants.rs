@@ -1,0 +1,48 @@
+//! Deliberate bugs (mutants) that the simulator can enable in backup and restore, to prove that its
+//! judges detect them. Without the `mutants` feature, `is_planted` is the constant false.
+
+/// A deliberate bug in backup or restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Mutant {
+    /// A moment does not confirm that the groups which were idle are still idle.
+    IdleGroupUnconfirmed,
+    /// A moment is published before the store has its entries.
+    MomentBeforeItsLog,
+    /// A restore cuts each log by the clock in the entries' heads, and not by the ledger's time.
+    CutByEntryClock,
+    /// Retention removes the newest state before the period that is kept.
+    BaseStateRemoved,
+}
+
+#[cfg(feature = "mutants")]
+mod planted {
+    use std::cell::Cell;
+
+    use super::Mutant;
+
+    thread_local! {
+        static PLANTED: Cell<Option<Mutant>> = const { Cell::new(None) };
+    }
+
+    /// Enables this bug on the current thread. `None` disables it.
+    pub fn plant(mutant: Option<Mutant>) {
+        PLANTED.set(mutant);
+    }
+
+    /// Returns true if this bug is enabled on the current thread.
+    #[must_use]
+    pub fn is_planted(mutant: Mutant) -> bool {
+        PLANTED.get() == Some(mutant)
+    }
+}
+
+#[cfg(feature = "mutants")]
+pub use planted::{is_planted, plant};
+
+/// Returns false, because no bug can be enabled without the `mutants` feature.
+#[cfg(not(feature = "mutants"))]
+#[must_use]
+pub const fn is_planted(_mutant: Mutant) -> bool {
+    false
+}

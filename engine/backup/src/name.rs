@@ -1,0 +1,106 @@
+//! The names of the backup's objects (docs/formats-backup.md).
+//!
+//! ```text
+//! v2/moments/{hour:07}/{age:020}
+//! v2/{group:016x}/states/{index:020}-{time:020}
+//! v2/{group:016x}/blocks/{index:020}-{hash:32 hex}-{copy}
+//! v2/{group:016x}/chapters/{chapter:020}-{hash:32 hex}-{copy}
+//! ```
+//!
+//! Stores list names only in ascending order. A moment's name therefore counts backwards in time,
+//! so that one listing finds the newest moment at or before any time.
+
+use cold::name::ContentHash;
+
+/// The prefix of the names of all moments.
+pub const MOMENTS: &str = "v2/moments/";
+
+/// The nanoseconds in an hour. Each hour's moments share a directory in a store that is a folder.
+pub const HOUR_NS: u64 = 3_600_000_000_000;
+
+/// Returns the name of the moment at this time, in nanoseconds since the Unix epoch.
+#[must_use]
+pub fn moment(time: u64) -> String {
+    let hour = u64::MAX / HOUR_NS - time / HOUR_NS;
+    format!("{MOMENTS}{hour:07}/{:020}", u64::MAX - time)
+}
+
+/// Returns the time in a moment's name, or `None` if the name is not that of a moment.
+#[must_use]
+pub fn time_of_moment(name: &str) -> Option<u64> {
+    let time = u64::MAX - name.rsplit_once('/')?.1.parse::<u64>().ok()?;
+    (moment(time) == name).then_some(time)
+}
+
+/// The position of a state in its group's history, which the state's name contains.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct StateName {
+    /// The group to which the state belongs.
+    pub group: u64,
+    /// The index of the last entry that the state includes.
+    pub index: u64,
+    /// A time that is not before any timestamp in the state, in nanoseconds since the Unix epoch.
+    pub time: u64,
+}
+
+impl StateName {
+    /// Creates the name from its fields.
+    #[must_use]
+    pub const fn new(group: u64, index: u64, time: u64) -> Self {
+        Self { group, index, time }
+    }
+
+    /// Returns the name of the state's object.
+    #[must_use]
+    pub fn object(&self) -> String {
+        let Self { group, index, time } = self;
+        format!("{}{index:020}-{time:020}", states_of(*group))
+    }
+
+    /// Parses the name of an object, which is `None` unless it is a state of this group.
+    #[must_use]
+    pub fn parse(group: u64, name: &str) -> Option<Self> {
+        let (index, time) = name.strip_prefix(&states_of(group))?.split_once('-')?;
+        let state = Self::new(group, index.parse().ok()?, time.parse().ok()?);
+        (state.object() == name).then_some(state)
+    }
+}
+
+/// Returns the prefix of the names of a group's states.
+#[must_use]
+pub fn states_of(group: u64) -> String {
+    format!("v2/{group:016x}/states/")
+}
+
+/// Returns the prefix of the names of the blocks of a group's snapshots.
+#[must_use]
+pub fn blocks_of(group: u64) -> String {
+    format!("v2/{group:016x}/blocks/")
+}
+
+/// Returns the prefix of the names of the blocks of a group's chapters.
+#[must_use]
+pub fn chapters_of(group: u64) -> String {
+    format!("v2/{group:016x}/chapters/")
+}
+
+/// The file to which a block belongs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Owner {
+    /// The snapshot at this log index. Its blocks belong to no state at another index.
+    Snapshot(u64),
+    /// The chapter with this number, which all later states share.
+    Chapter(u64),
+}
+
+/// Returns the name of a block. `copy` is 0 unless a damaged object has taken that name.
+#[must_use]
+pub fn block(group: u64, owner: Owner, hash: &ContentHash, copy: u8) -> String {
+    let (prefix, number) = match owner {
+        Owner::Snapshot(index) => (blocks_of(group), index),
+        Owner::Chapter(chapter) => (chapters_of(group), chapter),
+    };
+    format!("{prefix}{number:020}-{:.32}-{copy}", hash.to_string())
+}

@@ -1,0 +1,195 @@
+//! Reads, writes and lists the backup's objects. They have the same envelope as a sealed segment's
+//! object ([`cold::object`]), and therefore the same checksums, encryption and rotation of keys.
+
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use cold::jobs::download::Download;
+use cold::jobs::publish::Publish;
+use cold::manifest::Manifest;
+use cold::name::{ContentHash, Segment};
+use cold::object::{Decoder, Encoder, object_bytes, read_head};
+use cold::store::{Listed, Outcome, StoreError, Task};
+
+use crate::error::ObjectError;
+use crate::runner::Store;
+
+/// The maximum bytes of an object's content.
+pub const CONTENT_BYTES_MAX: u64 = cold::limits::SEGMENT_BYTES_MAX;
+
+fn unexpected(name: &str) -> ObjectError {
+    let cause = "its answer does not match the request".to_owned();
+    ObjectError::of_task(name, StoreError::Unavailable(cause))
+}
+
+impl Store {
+    async fn about(&self, name: &str, task: Task) -> Result<Outcome, ObjectError> {
+        let outcome = self.perform(task).await;
+        outcome.map_err(|error| ObjectError::of_task(name, error))
+    }
+
+    /// Stores an object unless it exists, and reads it back. `hash` is the hash of `content`.
+    ///
+    /// # Errors
+    /// Fails with `Damaged` if the store has other content under this name.
+    pub async fn put(
+        &self,
+        name: &str,
+        content: &[u8],
+        hash: ContentHash,
+    ) -> Result<(), ObjectError> {
+        let key = match self.is_encrypted() {
+            false => None,
+            true => match self.about(name, Task::NewKey).await? {
+                Outcome::Key(key, wrapped) => Some((key, wrapped)),
+                _ => return Err(unexpected(name)),
+            },
+        };
+        let envelope = Segment {
+            group: 0,
+            first: 0,
+            last: 0,
+            bytes: content.len() as u64,
+            hash,
+            copy: 0,
+        };
+        let mut encoder = Encoder::new(&envelope, key.as_ref().map(|key| (&key.0, &key.1)));
+        while !encoder.step(content, content.len()) {}
+        let pieces = encoder.finish();
+        let create = Task::Create {
+            name: name.to_owned(),
+            pieces: pieces.clone(),
+        };
+        match self.perform(create).await {
+            Ok(_) | Err(StoreError::Exists) => {}
+            Err(error) => return Err(ObjectError::of_task(name, error)),
+        }
+        // Comparing bytes is far cheaper than decoding. They differ if another node was faster.
+        let stored = self.read(name).await?;
+        if consists_of(&stored, &pieces) || self.decode(name, &stored).await? == content {
+            return Ok(());
+        }
+        Err(ObjectError::damaged(name, "it has other content"))
+    }
+
+    /// Returns the verified content of an object. A damaged object is read a second time, because
+    /// the damage may have happened on the way.
+    ///
+    /// # Errors
+    /// Fails if the object is missing or damaged, or if the store or the key provider fails.
+    pub async fn get(&self, name: &str) -> Result<Vec<u8>, ObjectError> {
+        match self.decode(name, &self.read(name).await?).await {
+            Err(ObjectError::Damaged { .. }) => self.decode(name, &self.read(name).await?).await,
+            result => result,
+        }
+    }
+
+    async fn read(&self, name: &str) -> Result<Bytes, ObjectError> {
+        let most = object_bytes(CONTENT_BYTES_MAX, cold::limits::WRAPPED_KEY_BYTES_MAX);
+        let get = Task::Get {
+            name: name.to_owned(),
+            range: 0..most,
+        };
+        match self.about(name, get).await? {
+            Outcome::Bytes(bytes) => Ok(bytes),
+            _ => Err(unexpected(name)),
+        }
+    }
+
+    async fn decode(&self, name: &str, object: &[u8]) -> Result<Vec<u8>, ObjectError> {
+        let damaged = |error| ObjectError::damaged(name, error);
+        let key = match read_head(object).map_err(damaged)?.key {
+            None => None,
+            Some(wrapped) => match self.about(name, Task::OpenKey(wrapped)).await? {
+                Outcome::Key(key, _) => Some(key),
+                _ => return Err(unexpected(name)),
+            },
+        };
+        let mut decoder = Decoder::new(object, key.as_ref(), true).map_err(damaged)?;
+        decoder.take(object).map_err(damaged)?;
+        Ok(decoder.finish().map_err(damaged)?.unwrap_or_default())
+    }
+
+    /// Returns the first objects with this prefix whose names sort after `after`, and whether more
+    /// follow.
+    ///
+    /// # Errors
+    /// Fails if the store fails.
+    pub async fn list(
+        &self,
+        prefix: &str,
+        after: &str,
+    ) -> Result<(Vec<Listed>, bool), ObjectError> {
+        let list = Task::List {
+            prefix: prefix.to_owned(),
+            after: after.to_owned(),
+        };
+        match self.about(prefix, list).await? {
+            Outcome::Listed(objects, has_more) => Ok((objects, has_more)),
+            _ => Err(unexpected(prefix)),
+        }
+    }
+
+    /// Returns all objects with this prefix.
+    ///
+    /// # Errors
+    /// Fails if the store fails.
+    pub async fn list_all(&self, prefix: &str) -> Result<Vec<Listed>, ObjectError> {
+        let mut all: Vec<Listed> = Vec::new();
+        loop {
+            let after = all.last().map_or("", |last| &last.name);
+            let (objects, has_more) = self.list(prefix, after).await?;
+            let is_last = !has_more || objects.is_empty();
+            all.extend(objects);
+            if is_last {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Locks an object until this Unix time in seconds. A store without locks does nothing.
+    ///
+    /// # Errors
+    /// Fails if the store fails.
+    pub async fn lock(&self, name: &str, until: u64) -> Result<(), ObjectError> {
+        let lock = Task::Lock {
+            name: name.to_owned(),
+            until,
+        };
+        match self.perform(lock).await {
+            Ok(_) | Err(StoreError::Unsupported) => Ok(()),
+            Err(error) => Err(ObjectError::of_task(name, error)),
+        }
+    }
+
+    /// Returns the newest manifest of a group's log, which lists at least the segments that overlap
+    /// `indexes`. `known` is any earlier state of that manifest, or [`Manifest::empty`].
+    ///
+    /// # Errors
+    /// Fails if the manifest is damaged or the store fails.
+    pub async fn manifest(
+        &self,
+        known: Manifest,
+        indexes: RangeInclusive<u64>,
+    ) -> Result<Manifest, ObjectError> {
+        let name = cold::name::edits_of(known.group);
+        let manifest = self.run(Publish::reading(known, indexes)).await;
+        manifest.map_err(|error| ObjectError::of_job(&name, error))
+    }
+
+    /// Returns the verified file of a sealed segment.
+    ///
+    /// # Errors
+    /// Fails if the object is missing or damaged, or if the store or the key provider fails.
+    pub async fn segment(&self, segment: Segment) -> Result<Vec<u8>, ObjectError> {
+        let file = self.run(Download::new(segment, true)).await;
+        let file = file.map_err(|error| ObjectError::of_job(&segment.object(), error))?;
+        Ok(file.unwrap_or_default())
+    }
+}
+
+fn consists_of(whole: &[u8], pieces: &[Bytes]) -> bool {
+    let mut pieces = pieces.iter();
+    let rest = pieces.try_fold(whole, |rest, piece| rest.strip_prefix(&piece[..]));
+    rest.is_some_and(<[u8]>::is_empty)
+}

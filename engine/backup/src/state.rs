@@ -1,0 +1,213 @@
+//! A state, which is a group's snapshot together with its chapters.
+//!
+//! Each file is cut into *blocks*, and each block is an object of its own. The state's object has a
+//! table of these blocks. It is stored last, so a state that exists is complete. No object needs a
+//! multipart upload, and an interrupted upload or download continues at the next block.
+
+use cold::name::ContentHash;
+use rkyv::rancor::Failure;
+use rkyv::{Archive, Deserialize, Serialize};
+
+use crate::error::ObjectError;
+use crate::name::{self, Owner, StateName};
+use crate::runner::Store;
+
+const MAGIC: &[u8; 8] = b"QRTSTAT1";
+
+/// The bytes of a file that one block holds at most.
+pub const BLOCK_BYTES: usize = 8 << 20;
+
+/// The number of names under which a block is tried, if damaged objects have taken the first ones.
+const COPIES_MAX: u8 = 4;
+
+/// One row of the table of blocks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Block {
+    /// The BLAKE3 hash of the object's content.
+    pub hash: [u8; 32],
+    /// The bytes of the file that the block holds.
+    pub bytes: u32,
+    /// The bytes of the object's content. If they are fewer than `bytes`, it is an LZ4 block.
+    pub stored_bytes: u32,
+    /// The last part of the object's name.
+    pub copy: u8,
+}
+
+/// A snapshot or a chapter.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct File {
+    /// The length of the file in bytes.
+    pub bytes: u64,
+    /// The XXH3 hash of the file, by which a node's manifest identifies it.
+    pub hash: u128,
+    /// The blocks, in the order of the file.
+    pub blocks: Vec<Block>,
+}
+
+/// The content of a state's object.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct State {
+    /// The number of the cluster.
+    pub cluster: u64,
+    /// The group to which the state belongs.
+    pub group: u64,
+    /// The index of the last entry that the state includes.
+    pub index: u64,
+    /// The term of that entry.
+    pub term: u64,
+    /// See [`StateName::time`].
+    pub time: u64,
+    /// The digest of the state machine, as in a node's manifest.
+    pub digest: u128,
+    /// The Unix time in seconds until which all chapters are locked, or 0.
+    pub chapters_locked_until: u64,
+    /// The snapshot.
+    pub snapshot: File,
+    /// The chapters, from number 0 on.
+    pub chapters: Vec<File>,
+}
+
+impl State {
+    /// Returns the name under which the state is stored.
+    #[must_use]
+    pub const fn name(&self) -> StateName {
+        StateName::new(self.group, self.index, self.time)
+    }
+
+    /// Returns the content of the state's object.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let archive = rkyv::to_bytes::<Failure>(self).expect("a state is far below 2 GiB");
+        [&MAGIC[..], &archive].concat()
+    }
+
+    /// Validates the content of a state's object, and returns the archive within it.
+    #[must_use]
+    pub fn access(content: &[u8]) -> Option<&ArchivedState> {
+        let state = rkyv::access::<ArchivedState, Failure>(content.strip_prefix(MAGIC)?).ok()?;
+        let adds_up = |file: &ArchivedFile| {
+            let sizes = file.blocks.iter().map(|block| block.bytes.to_native());
+            sizes.clone().all(|bytes| bytes as usize <= BLOCK_BYTES)
+                && file.bytes == sizes.map(u64::from).sum::<u64>()
+        };
+        (adds_up(&state.snapshot) && state.chapters.iter().all(adds_up)).then_some(state)
+    }
+
+    /// Stores the state's object and reads it back. All its blocks must be in the store.
+    ///
+    /// # Errors
+    /// Fails if the store fails, or has another state under this name.
+    pub async fn put(&self, store: &Store) -> Result<(), ObjectError> {
+        let (name, content) = (self.name().object(), self.encode());
+        store.put(&name, &content, ContentHash::of(&content)).await
+    }
+}
+
+/// A validated state from the store, which is read in place.
+#[derive(Clone, Debug)]
+pub struct StoredState(Vec<u8>);
+
+impl StoredState {
+    /// Reads a state's object.
+    ///
+    /// # Errors
+    /// Fails if the object is missing or damaged, or if the store or the key provider fails.
+    pub async fn get(store: &Store, name: StateName) -> Result<Self, ObjectError> {
+        let content = store.get(&name.object()).await?;
+        let is_named = |state: &ArchivedState| {
+            state.group == name.group && state.index == name.index && state.time == name.time
+        };
+        match State::access(&content).is_some_and(is_named) {
+            true => Ok(Self(content)),
+            false => Err(ObjectError::damaged(&name.object(), "it is not this state")),
+        }
+    }
+
+    /// Returns the archive. Each call validates all tables, so callers keep the result.
+    #[must_use]
+    pub fn archive(&self) -> &ArchivedState {
+        State::access(&self.0).expect("it was validated")
+    }
+}
+
+/// Returns the names of a group's states, oldest first.
+///
+/// # Errors
+/// Fails if the store fails.
+pub async fn list(store: &Store, group: u64) -> Result<Vec<StateName>, ObjectError> {
+    let objects = store.list_all(&name::states_of(group)).await?;
+    let names = objects.iter().map(|object| &object.name);
+    Ok(Vec::from_iter(
+        names.filter_map(|name| StateName::parse(group, name)),
+    ))
+}
+
+impl Block {
+    /// Stores at most [`BLOCK_BYTES`] of a file. Chapters are packed already, so only a snapshot is
+    /// compressed.
+    ///
+    /// # Errors
+    /// Fails if the store or the key provider fails.
+    pub async fn put(
+        store: &Store,
+        group: u64,
+        owner: Owner,
+        bytes: &[u8],
+    ) -> Result<Self, ObjectError> {
+        let compressed = matches!(owner, Owner::Snapshot(_)).then(|| lz4_flex::compress(bytes));
+        let compressed = compressed.filter(|compressed| compressed.len() < bytes.len());
+        let content = compressed.as_deref().unwrap_or(bytes);
+        let hash = ContentHash::of(content);
+        let mut block = Self {
+            hash: hash.0,
+            bytes: bytes.len() as u32,
+            stored_bytes: content.len() as u32,
+            copy: 0,
+        };
+        loop {
+            match store.put(&block.object(group, owner), content, hash).await {
+                Err(ObjectError::Damaged { .. }) if block.copy + 1 < COPIES_MAX => block.copy += 1,
+                result => return result.map(|()| block),
+            }
+        }
+    }
+
+    /// Returns the name of the block's object.
+    #[must_use]
+    pub fn object(&self, group: u64, owner: Owner) -> String {
+        name::block(group, owner, &ContentHash(self.hash), self.copy)
+    }
+
+    /// Returns the verified bytes of the file that the block holds.
+    ///
+    /// # Errors
+    /// Fails if the object is missing or damaged, or if the store or the key provider fails.
+    pub async fn get(
+        self,
+        store: &Store,
+        group: u64,
+        owner: Owner,
+    ) -> Result<Vec<u8>, ObjectError> {
+        let name = self.object(group, owner);
+        let content = store.get(&name).await?;
+        if ContentHash::of(&content).0 != self.hash {
+            return Err(ObjectError::damaged(&name, "it is not this block"));
+        }
+        if self.stored_bytes == self.bytes {
+            return Ok(content);
+        }
+        let bytes = lz4_flex::decompress(&content, self.bytes as usize);
+        bytes.map_err(|error| ObjectError::damaged(&name, error))
+    }
+}
+
+impl ArchivedFile {
+    /// Returns the rows of the file's table of blocks.
+    pub fn rows(&self) -> impl ExactSizeIterator<Item = Block> {
+        let read = |block| rkyv::deserialize::<_, Failure>(block).expect("it has only numbers");
+        self.blocks.iter().map(read)
+    }
+}
