@@ -4,6 +4,11 @@
 //! permanently. If a partner does not know such a payment, or has voided it, then the partner or
 //! its decider was restored from a backup or formatted again. The group's ledger stores the
 //! payments to ask about (`ledger::partners`), and marks those that are missing.
+//!
+//! A restore can come at any time, so a payment that the partner has confirmed may be lost later.
+//! A restore loses the end of the partner's log. Each round therefore asks again about the
+//! *witness*, the confirmed payment that the partner posted last by its own timestamps. While the
+//! witness keeps its timestamp there, the partner still has all confirmed payments.
 
 use std::collections::BTreeMap;
 
@@ -21,8 +26,18 @@ pub struct HistoryCheck {
     /// The lower 32 bits of the local cluster's number.
     home: u32,
     group: u64,
-    /// For each partner's address, the timestamp of the oldest payment that the next round checks.
-    confirmed: BTreeMap<u64, u64>,
+    /// The progress with each partner, by its address.
+    confirmed: BTreeMap<u64, Confirmed>,
+}
+
+/// The payments that one partner has confirmed as posted.
+#[derive(Clone, Copy, Debug)]
+struct Confirmed {
+    /// The local timestamp below which all payments are confirmed.
+    before: u64,
+    witness: PartnerPayment,
+    /// The timestamp at which the partner posted the witness.
+    posted_at: u64,
 }
 
 /// A request for a partner, with the payments that it asks about.
@@ -31,7 +46,9 @@ pub struct HistoryCheck {
 pub struct Inquiry {
     /// The request for the partner's peering port.
     pub ask: Ask,
+    /// The witness of `confirmed` if there is one, and then the unconfirmed payments.
     payments: Vec<PartnerPayment>,
+    confirmed: Option<Confirmed>,
 }
 
 impl HistoryCheck {
@@ -57,18 +74,22 @@ impl HistoryCheck {
             if !is_asked || payments.iter().any(PartnerPayment::is_missing) {
                 return None;
             }
-            // The newest confirmed payment is asked about again, because a restore may come at any
-            // time.
-            let since = self.confirmed.get(&partner).copied().unwrap_or(0);
+            let confirmed = self.confirmed.get(&partner).copied();
+            let since = confirmed.map_or(0, |confirmed| confirmed.before);
             let newer = payments.iter().filter(|one| one.timestamp.get() >= since);
-            let payments: Vec<PartnerPayment> = newer.copied().collect();
+            let witness = confirmed.map(|confirmed| confirmed.witness);
+            let payments: Vec<PartnerPayment> = witness.into_iter().chain(newer.copied()).collect();
             let tell = |one: &PartnerPayment| Resolve {
                 number: one.number,
                 posts: TELL.into(),
                 ..Resolve::default()
             };
             let ask = Ask::resolving(partner, payments.iter().map(tell));
-            (!payments.is_empty()).then_some(Inquiry { ask, payments })
+            Some(Inquiry {
+                ask,
+                payments,
+                confirmed,
+            })
         };
         let partners = payments.chunk_by(|one, other| one.partner == other.partner);
         partners.filter_map(inquiry).collect()
@@ -79,22 +100,29 @@ impl HistoryCheck {
     /// group.
     pub fn answered(&mut self, inquiry: &Inquiry, answer: &[u8]) -> Option<Ask> {
         let answers = crate::answers(answer, inquiry.payments.len())?;
-        let has = |state| {
-            matches!(
-                State::from_number(state),
-                Some(State::Posted | State::Reserved)
-            )
-        };
-        let Some(at) = answers.iter().position(|answer| !has(answer.state.get())) else {
-            // A partner that has only reserved may still void, if it was restored to that state.
-            let is_open = |answer: &Answer| answer.state.get() == State::Reserved as u32;
-            let open = answers.iter().position(is_open);
-            let newest = open.map_or(inquiry.payments.last(), |at| inquiry.payments.get(at))?;
-            self.confirmed
-                .insert(newest.partner.get(), newest.timestamp.get());
-            return None;
-        };
-        let missing = inquiry.payments[at].marked(PartnerPayment::MISSING);
+        let is = |answer: &Answer, state| answer.state.get() == state as u32;
+        let partner = inquiry.payments[0].partner.get();
+        let went_back = inquiry.confirmed.is_some_and(|confirmed| {
+            !is(&answers[0], State::Posted) || answers[0].timestamp.get() != confirmed.posted_at
+        });
+        let all = || inquiry.payments.iter().zip(answers.iter());
+        // A partner that has only reserved may still void, if it was restored to that state.
+        let posted = || all().take_while(|(_, answer)| is(answer, State::Posted));
+        if went_back {
+            // The next round asks about all payments.
+            self.confirmed.remove(&partner);
+        } else if let Some((witness, answer)) = posted().max_by_key(|(_, it)| it.timestamp.get()) {
+            let ends = posted().map(|(payment, _)| payment.timestamp.get() + 1);
+            let before = inquiry.confirmed.map_or(0, |confirmed| confirmed.before);
+            let confirmed = Confirmed {
+                before: ends.fold(before, u64::max),
+                witness: *witness,
+                posted_at: answer.timestamp.get(),
+            };
+            self.confirmed.insert(partner, confirmed);
+        }
+        let (lost, _) = all().find(|(_, it)| !is(it, State::Posted) && !is(it, State::Reserved))?;
+        let missing = lost.marked(PartnerPayment::MISSING);
         Some(Ask {
             group: self.group,
             operation: operation::MARK_PARTNER_PAYMENTS,
@@ -103,25 +131,68 @@ impl HistoryCheck {
     }
 }
 
-#[test]
-fn a_payment_that_a_partner_has_only_reserved_is_asked_about_again() {
-    let partner = address::of(2, 0);
-    let payments = [10, 20].map(|at: u64| {
-        let mut payment = PartnerPayment::default();
-        (payment.partner, payment.timestamp) = (partner.into(), at.into());
-        payment
-    });
-    let inquiry = Inquiry {
-        ask: Ask::resolving(partner, [].into_iter()),
-        payments: payments.into(),
-    };
-    for (first, since) in [(State::Reserved, 10), (State::Posted, 20)] {
-        let answers = [first, State::Posted].map(|state| Answer {
-            state: (state as u32).into(),
+#[cfg(test)]
+mod tests {
+    use zerocopy::FromBytes;
+
+    use super::*;
+
+    /// Runs a round about the payments 1, 2 and 3, which were posted here in this order. `there`
+    /// has each payment's state and timestamp at the partner. Returns the payments that the round
+    /// asked about, and the one that it found missing.
+    fn round(check: &mut HistoryCheck, there: [(State, u64); 3]) -> (Vec<u64>, Option<u64>) {
+        let map = "[[region]]\nname = 'us'\ncluster = 2\nledgers = ['1..9']\npeering = ['us:1']";
+        let map = Regions::parse(map.as_bytes()).expect("a valid map");
+        let payments = [1, 2, 3].map(|at: u64| {
+            let mut payment = PartnerPayment::default();
+            (payment.partner, payment.timestamp) = (address::of(2, 0).into(), at.into());
+            payment
+        });
+        let inquiry = check.inquiries(&payments, &map).remove(0);
+        let asked = Vec::from_iter(inquiry.payments.iter().map(|one| one.timestamp.get()));
+        let answers = asked.iter().map(|at| Answer {
+            state: (there[*at as usize - 1].0 as u32).into(),
+            timestamp: there[*at as usize - 1].1.into(),
             ..Answer::default()
         });
+        let mark = check.answered(&inquiry, Vec::from_iter(answers).as_bytes());
+        let missing = mark.map(|mark| PartnerPayment::read_from_bytes(&mark.body).expect("one"));
+        (asked, missing.map(|payment| payment.timestamp.get()))
+    }
+
+    #[test]
+    fn a_payment_that_a_partner_has_only_reserved_is_asked_about_again() {
         let mut check = HistoryCheck::new(1, 0);
-        assert!(check.answered(&inquiry, answers.as_bytes()).is_none());
-        assert_eq!(check.confirmed[&partner], since);
+        let mut there = [
+            (State::Posted, 10),
+            (State::Reserved, 40),
+            (State::Posted, 30),
+        ];
+        assert_eq!(round(&mut check, there), (vec![1, 2, 3], None));
+        there[1].0 = State::Void;
+        assert_eq!(round(&mut check, there), (vec![1, 2, 3], Some(2)));
+    }
+
+    #[test]
+    fn a_loss_is_found_although_the_partner_has_the_payment_that_was_posted_last_here() {
+        let mut check = HistoryCheck::new(1, 0);
+        let mut there = [10, 30, 20].map(|at| (State::Posted, at));
+        assert_eq!(round(&mut check, there), (vec![1, 2, 3], None));
+        assert_eq!(round(&mut check, there), (vec![2], None));
+        there[1].0 = State::Unknown;
+        assert_eq!(round(&mut check, there), (vec![2], Some(2)));
+    }
+
+    #[test]
+    fn a_loss_is_found_although_a_retry_has_repeated_the_witness() {
+        let mut check = HistoryCheck::new(1, 0);
+        round(&mut check, [10, 20, 30].map(|at| (State::Posted, at)));
+        let there = [
+            (State::Posted, 10),
+            (State::Unknown, 0),
+            (State::Posted, 50),
+        ];
+        assert_eq!(round(&mut check, there), (vec![3], None));
+        assert_eq!(round(&mut check, there), (vec![1, 2, 3], Some(2)));
     }
 }

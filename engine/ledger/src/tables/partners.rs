@@ -5,9 +5,11 @@
 //! or formatted again. To detect that, each node asks the partners about these payments
 //! (`transaction::history_check`), and marks a payment as missing if the partner no longer has it.
 //!
-//! - Keeping only each partner's newest payment would not be enough, because a payment after the
-//!   restore would replace it. The table therefore keeps the last payment of each tenth of a
-//!   second, for 256 such periods.
+//! - No payment can stand for another, because the two regions work on payments in different
+//!   orders, and a retry can repeat a payment after the restore. The table therefore keeps all
+//!   payments of the last 256 tenths of a second that had any.
+//! - If these are too many, the busiest period gives one up. A burst of payments after a restore
+//!   thus displaces its own payments, and not the lost ones.
 //! - A missing payment stays in the table until an operator dismisses it.
 //! - The table is replicated state from level 5 on, and snapshots contain it.
 
@@ -18,11 +20,12 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::records::mutants::{Mutant, is_planted};
 
-/// The length in nanoseconds of a period, of which only the last payment is kept. No restore
-/// completes within one period.
+/// The length of a period in nanoseconds.
 const PERIOD_NS: u64 = 100_000_000;
 /// The maximum number of periods for which a partner's payments are kept.
 const PERIODS_MAX: usize = 256;
+/// The maximum number of payments that are kept with one partner.
+const PAYMENTS_MAX: usize = 4 * PERIODS_MAX;
 /// The maximum number of partners for which a group keeps payments.
 const PARTNERS_MAX: usize = 4096;
 /// The maximum number of payments in one reply. Each partner's newest payment and its missing
@@ -79,9 +82,51 @@ impl PartnerPayment {
 
 #[derive(Default)]
 struct Partner {
-    /// The last payment of each recent period, oldest first.
-    recent: VecDeque<PartnerPayment>,
+    /// The payments of each recent period, oldest first. No period is empty.
+    periods: VecDeque<VecDeque<PartnerPayment>>,
+    /// The number of payments in `periods`.
+    count: usize,
     missing: Option<PartnerPayment>,
+}
+
+impl Partner {
+    fn push(&mut self, payment: PartnerPayment) {
+        let period = |one: &PartnerPayment| one.timestamp.get() / PERIOD_NS;
+        match self.periods.back_mut() {
+            Some(last) if last.back().map(period) == Some(period(&payment)) => {
+                last.push_back(payment);
+            }
+            _ => self.periods.push_back([payment].into()),
+        }
+        self.count += 1;
+        if self.periods.len() > PERIODS_MAX {
+            self.count -= self.periods.pop_front().map_or(0, |oldest| oldest.len());
+        }
+        if self.count > PAYMENTS_MAX
+            && let Some(busiest) = self.periods.iter_mut().max_by_key(|period| period.len())
+        {
+            busiest.pop_front();
+            self.count -= 1;
+            if busiest.capacity() > 2 * busiest.len() {
+                busiest.shrink_to_fit();
+            }
+        }
+    }
+
+    /// Returns at most `most` payments, oldest first, and then the missing one. If not all fit, it
+    /// takes the same number from each of the newest periods.
+    fn sample(&self, most: usize) -> impl Iterator<Item = &PartnerPayment> {
+        let each = match self.count <= most {
+            true => most,
+            false => (most / self.periods.len()).max(1),
+        };
+        let periods = self
+            .periods
+            .range(self.periods.len().saturating_sub(most)..);
+        periods
+            .flat_map(move |period| period.range(period.len().saturating_sub(each)..))
+            .chain(&self.missing)
+    }
 }
 
 /// All partners of one group, by address.
@@ -114,14 +159,7 @@ impl Partners {
             partner.missing.get_or_insert(payment);
             return;
         }
-        let period = |one: &PartnerPayment| one.timestamp.get() / PERIOD_NS;
-        let recent = &mut partner.recent;
-        if recent.back().map(period) == Some(period(&payment)) {
-            recent.pop_back();
-        } else if recent.len() == PERIODS_MAX {
-            recent.pop_front();
-        }
-        recent.push_back(payment);
+        partner.push(payment);
     }
 
     /// Marks a payment as missing, or dismisses its partner's payments.
@@ -133,7 +171,8 @@ impl Partners {
         }
         // Only a payment that is still in the table is marked, so a check that began before a
         // dismissal cannot undo the dismissal.
-        let is_kept = |partner: &Partner| partner.recent.contains(&marked.marked(0));
+        let unmarked = marked.marked(0);
+        let is_kept = |partner: &Partner| partner.periods.iter().any(|all| all.contains(&unmarked));
         let is_new = marked.is_missing() && self.0.get(&address).is_some_and(is_kept);
         if is_new && !is_planted(Mutant::MissingPaymentIgnored) {
             self.insert(*marked);
@@ -142,19 +181,17 @@ impl Partners {
 
     /// Returns all payments, in the order in which [`Self::insert`] restores them.
     pub(crate) fn all(&self) -> impl Iterator<Item = &PartnerPayment> {
-        self.newest(PERIODS_MAX)
+        self.0
+            .values()
+            .flat_map(|partner| partner.sample(PAYMENTS_MAX))
     }
 
-    /// Returns as many of each partner's newest payments as fit into a reply.
+    /// Returns as many of each partner's payments as fit into a reply.
     pub(crate) fn reply(&self) -> impl Iterator<Item = &PartnerPayment> {
-        self.newest(REPLY_MAX / self.0.len().max(1) - 1)
-    }
-
-    fn newest(&self, count: usize) -> impl Iterator<Item = &PartnerPayment> {
-        self.0.values().flat_map(move |partner| {
-            let first = partner.recent.len().saturating_sub(count);
-            partner.recent.range(first..).chain(&partner.missing)
-        })
+        let most = REPLY_MAX / self.0.len().max(1) - 1;
+        self.0
+            .values()
+            .flat_map(move |partner| partner.sample(most))
     }
 }
 
@@ -171,13 +208,36 @@ mod tests {
     }
 
     #[test]
-    fn the_last_payment_before_an_outage_outlives_the_payments_after_it() {
+    fn payments_of_one_period_outlive_each_other_and_a_burst_after_them() {
         let mut partners = Partners::default();
-        for (number, ms) in [(1, 10), (2, 20), (3, 900), (4, 910)] {
+        for (number, ms) in [(1, 10), (2, 10), (3, 20)] {
             partners.posted(US, number, ms * 1_000_000);
         }
-        partners.posted(3, 5, 0);
-        assert_eq!(numbers(&partners), [(2, false), (4, false)]);
+        partners.posted(3, 4, 0);
+        assert_eq!(numbers(&partners), [(1, false), (2, false), (3, false)]);
+
+        (10..20_000).for_each(|at| partners.posted(US, at.into(), 9 * PERIOD_NS + at * 1_000_000));
+        let kept = numbers(&partners);
+        assert_eq!(kept.len(), PAYMENTS_MAX);
+        assert_eq!(kept[..3], [(1, false), (2, false), (3, false)]);
+        assert_eq!(kept.last(), Some(&(19_999, false)));
+
+        let mut restored = Partners::default();
+        partners.all().for_each(|one| restored.insert(*one));
+        assert_eq!(numbers(&restored), kept);
+    }
+
+    #[test]
+    fn a_reply_about_many_partners_covers_every_period() {
+        let mut partners = Partners::default();
+        for (partner, at) in (0..40).flat_map(|partner| (0..1_000).map(move |at| (partner, at))) {
+            partners.posted(US + partner, at.into(), at * PERIOD_NS / 10);
+        }
+        assert!(partners.reply().count() <= REPLY_MAX);
+        let first = partners.reply().filter(|one| one.partner.get() == US);
+        let mut periods = Vec::from_iter(first.map(|one| one.timestamp.get() / PERIOD_NS));
+        periods.dedup();
+        assert_eq!(periods, Vec::from_iter(0..100));
     }
 
     #[test]
