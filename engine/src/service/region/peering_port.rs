@@ -277,7 +277,7 @@ impl Port {
         }
         let (map, key, now) = (
             Arc::clone(&self.map),
-            (from, head.operation),
+            (from, operation_for(head.operation, body)),
             SystemClock.now(),
         );
         if let Some(rate) = map.rate

@@ -3,6 +3,7 @@
 //!
 //! - Reservations and resolutions are limited separately, so that a region at its limit can still
 //!   finish its payments.
+//! - A query of states creates no rows. Queries have a limit of their own, and each counts as one.
 //! - A request is admitted or refused as a unit. A larger request causes a longer pause after it.
 
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ impl Rates {
     pub(super) fn admits(&mut self, key: (usize, u8), bytes: usize, rate: u64, now: Time) -> bool {
         let rows = match key.1 {
             operation::RESERVE => bytes / size_of::<Transfer>(),
+            operation::GET_TRANSACTION_STATES => 1,
             _ => bytes / size_of::<Resolve>(),
         };
         let used_until = self.0.entry(key).or_default();
@@ -49,4 +51,6 @@ fn a_region_gets_its_rate_and_takes_none_from_others() {
     for other in [(2, operation::RESERVE), (1, operation::RESOLVE)] {
         assert!(rates.admits(other, 1_280, 100, Time(10 * SECOND)));
     }
+    let query = (1, operation::GET_TRANSACTION_STATES);
+    assert!((0..100).all(|_| rates.admits(query, 48_000, 100, Time(10 * SECOND))));
 }
