@@ -20,6 +20,8 @@ pub mod name;
 
 pub mod object;
 
+pub mod ownership;
+
 pub mod runner;
 
 pub mod state;
