@@ -1,6 +1,7 @@
 //! The reasons why an object of the backup cannot be read or written.
 
 use cold::jobs::JobError;
+use cold::key::KeyError;
 use cold::store::StoreError;
 
 /// The reason why an object cannot be read or written.
@@ -36,6 +37,11 @@ impl ObjectError {
         Self::Damaged { name, cause }
     }
 
+    /// Returns the error for an object that an earlier attempt found missing or damaged.
+    pub(crate) fn unreadable(name: &str) -> Self {
+        Self::damaged(name, "it could not be read")
+    }
+
     /// Returns the error for a request about the object `name` that failed.
     #[must_use]
     pub fn of_task(name: &str, source: StoreError) -> Self {
@@ -61,5 +67,24 @@ impl ObjectError {
     #[must_use]
     pub const fn is_loss(&self) -> bool {
         matches!(self, Self::Missing(_) | Self::Damaged { .. })
+    }
+
+    /// Returns true if the keys that decrypt the object are missing or wrong.
+    #[must_use]
+    pub const fn is_of_keys(&self) -> bool {
+        let Self::Store {
+            source: StoreError::Key(error),
+            ..
+        } = self
+        else {
+            return false;
+        };
+        !matches!(error, KeyError::Unavailable)
+    }
+
+    /// Returns true if the object is lost or cannot be decrypted, and the store itself works.
+    #[must_use]
+    pub const fn is_permanent(&self) -> bool {
+        self.is_loss() || self.is_of_keys()
     }
 }

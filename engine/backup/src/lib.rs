@@ -10,6 +10,8 @@
 //! clock. A [`runner::Runner`] polls them and passes their requests to an object store, so the
 //! simulator runs the same code as a node.
 
+pub mod catalog;
+
 pub mod error;
 
 pub mod moment;
@@ -21,6 +23,7 @@ pub mod name;
 pub mod object;
 
 pub mod ownership;
+pub mod retention;
 
 pub mod runner;
 

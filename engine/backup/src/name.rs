@@ -104,3 +104,11 @@ pub fn block(group: u64, owner: Owner, hash: &ContentHash, copy: u8) -> String {
     };
     format!("{prefix}{number:020}-{:.32}-{copy}", hash.to_string())
 }
+
+/// Returns the log index in the name of a block of one of this group's snapshots.
+#[must_use]
+pub fn index_of_block(group: u64, name: &str) -> Option<u64> {
+    let (digits, _) = name.strip_prefix(&blocks_of(group))?.split_once('-')?;
+    let index = digits.parse().ok()?;
+    (format!("{index:020}") == digits).then_some(index)
+}

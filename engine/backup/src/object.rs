@@ -1,6 +1,7 @@
 //! Reads, writes and lists the backup's objects. They have the same envelope as a sealed segment's
 //! object ([`cold::object`]), and therefore the same checksums, encryption and rotation of keys.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
@@ -145,6 +146,36 @@ impl Store {
                 return Ok(all);
             }
         }
+    }
+
+    /// Returns those of the `names` with this prefix that the store does not have. It lists only
+    /// around them. A listing may be stale, so it asks for each name that is not listed.
+    ///
+    /// # Errors
+    /// Fails if the store fails.
+    pub async fn missing(
+        &self,
+        prefix: &str,
+        names: &BTreeSet<String>,
+    ) -> Result<BTreeSet<String>, ObjectError> {
+        let (mut names, mut missing) = (names.iter().peekable(), BTreeSet::new());
+        while let Some(first) = names.peek() {
+            let mut before = first.chars();
+            before.next_back();
+            let (listed, has_more) = self.list(prefix, before.as_str()).await?;
+            let end = listed.last().filter(|_| has_more).map(|last| &last.name);
+            let end = end.map(|end| end.max(*first).clone());
+            while let Some(name) = names.next_if(|name| end.as_ref().is_none_or(|end| *name <= end))
+            {
+                if listed.binary_search_by(|one| one.name.cmp(name)).is_err() {
+                    match self.about(name, Task::Head { name: name.clone() }).await {
+                        Err(ObjectError::Missing(name)) => drop(missing.insert(name)),
+                        found => drop(found?),
+                    }
+                }
+            }
+        }
+        Ok(missing)
     }
 
     /// Locks an object until this Unix time in seconds. A store without locks does nothing.

@@ -204,6 +204,16 @@ impl Block {
     }
 }
 
+impl ArchivedState {
+    /// Returns all blocks of the snapshot and of the chapters, each with its file.
+    pub fn blocks(&self) -> impl Iterator<Item = (Owner, Block)> {
+        let snapshot = (Owner::Snapshot(self.index.to_native()), &self.snapshot);
+        let chapters = (0..).map(Owner::Chapter).zip(self.chapters.iter());
+        let files = [snapshot].into_iter().chain(chapters);
+        files.flat_map(|(owner, file)| file.rows().map(move |block| (owner, block)))
+    }
+}
+
 impl ArchivedFile {
     /// Returns the rows of the file's table of blocks.
     pub fn rows(&self) -> impl ExactSizeIterator<Item = Block> {

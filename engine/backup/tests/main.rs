@@ -1,5 +1,11 @@
 //! Tests of backup and restore against a store in memory.
 
+mod catalog;
+
 mod common;
 
+mod history;
+
 mod objects;
+
+mod retention;

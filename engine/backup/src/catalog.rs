@@ -1,0 +1,275 @@
+//! The catalog, which finds the objects that restore a time, and the periods that can be restored.
+//!
+//! - It never writes to the store.
+//! - It trusts no order of arrival, because a bucket may be the replica of another. A route has
+//!   only objects that the store lists. It reads moments, states and manifests, and leaves blocks
+//!   and segments to the restore, which passes those that turn out damaged to [`route_avoiding`].
+//! - A lost moment is passed over for the next one, and a lost state for an older one.
+
+mod error;
+pub(crate) mod group;
+pub(crate) mod moments;
+mod periods;
+
+use std::collections::BTreeSet;
+
+use cold::jobs::groups::Groups;
+use cold::name::Segment;
+
+pub use self::error::{RouteError, utc};
+use self::group::{GroupObjects, Obstacle};
+pub use self::moments::{newest_moment, oldest_moment};
+pub use self::periods::Period;
+use crate::error::ObjectError;
+use crate::moment::{Mark, StoredMoment};
+use crate::name::{self, StateName};
+use crate::runner::{InOrder, Store};
+
+/// The number of groups that are looked at concurrently.
+const GROUPS_AT_ONCE: usize = 16;
+
+/// The number of incomplete moments after which the newest complete one is found by bisection.
+const NEWEST_TRIED: usize = 8;
+
+/// The objects from which one time is restored.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Route {
+    /// The time in nanoseconds since the Unix epoch.
+    pub time: u64,
+    /// The oldest readable moment that is not before that time.
+    pub moment: StoredMoment,
+    /// The objects of each group, in the order of the groups.
+    pub groups: Vec<GroupRoute>,
+    /// The missing or damaged objects that a better route would have used.
+    pub passed_over: Vec<ObjectError>,
+}
+
+/// The objects from which one group is restored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct GroupRoute {
+    /// The state from which the replay begins, or `None` for the empty ledger.
+    pub base: Option<StateName>,
+    /// The entry at which the replay ends at the latest.
+    pub mark: Mark,
+    /// The segments that hold all entries after the base up to the mark, in order. The first and
+    /// the last may hold further entries.
+    pub segments: Vec<Segment>,
+}
+
+/// Returns the route to the time `at`, or to the newest moment whose objects are all in the store.
+///
+/// # Errors
+/// Fails if that time cannot be restored, or if the store or the key provider fails.
+pub async fn route(store: &Store, at: Option<u64>) -> Result<Route, RouteError> {
+    route_avoiding(store, at, &BTreeSet::new()).await
+}
+
+/// Returns a route like [`route`], which uses none of the objects with the names in `lost`.
+///
+/// # Errors
+/// Fails like [`route`]. The nearest time in the error does not need those objects either.
+pub async fn route_avoiding(
+    store: &Store,
+    at: Option<u64>,
+    lost: &BTreeSet<String>,
+) -> Result<Route, RouteError> {
+    let mut survey = Survey::new(store, lost);
+    match at {
+        Some(at) => survey.route_to(at).await,
+        None => survey.newest_route().await,
+    }
+}
+
+/// Returns the periods that can be restored without the objects in `lost`, oldest first.
+///
+/// # Errors
+/// Fails if the store or the key provider fails, or if no moment can be decrypted.
+pub async fn periods(store: &Store, lost: &BTreeSet<String>) -> Result<Vec<Period>, RouteError> {
+    let mut survey = Survey::new(store, lost);
+    let periods = survey.periods().await?;
+    match survey.passed_over.into_iter().find(ObjectError::is_of_keys) {
+        Some(cause) if periods.is_empty() => Err(RouteError::unusable(cause, None)),
+        _ => Ok(periods),
+    }
+}
+
+/// One search of the store, which remembers the objects that it has looked at.
+struct Survey<'a> {
+    store: &'a Store,
+    lost: &'a BTreeSet<String>,
+    groups: Vec<GroupObjects<'a>>,
+    /// The times of the moments that turned out to be lost.
+    lost_moments: BTreeSet<u64>,
+    passed_over: Vec<ObjectError>,
+}
+
+impl<'a> Survey<'a> {
+    const fn new(store: &'a Store, lost: &'a BTreeSet<String>) -> Self {
+        Self {
+            store,
+            lost,
+            groups: Vec::new(),
+            lost_moments: BTreeSet::new(),
+            passed_over: Vec::new(),
+        }
+    }
+
+    fn pass_over(&mut self, error: ObjectError) {
+        if !self.passed_over.contains(&error) {
+            self.passed_over.push(error);
+        }
+    }
+
+    /// Reads a moment. Returns `None` if it is lost.
+    async fn read(&mut self, time: u64) -> Result<Option<StoredMoment>, ObjectError> {
+        let name = name::moment(time);
+        let read = match (self.lost_moments.contains(&time), self.lost.contains(&name)) {
+            (true, _) => return Ok(None),
+            (false, true) => Err(ObjectError::unreadable(&name)),
+            (false, false) => StoredMoment::get(self.store, time).await,
+        };
+        match read {
+            Err(error) if error.is_loss() => {
+                self.lost_moments.insert(time);
+                self.pass_over(error);
+                Ok(None)
+            }
+            read => read.map(Some),
+        }
+    }
+
+    /// Returns the objects of the first `count` groups.
+    fn groups(&mut self, count: usize) -> &mut [GroupObjects<'a>] {
+        let (store, lost) = (self.store, self.lost);
+        let more = (self.groups.len()..count).map(|nth| GroupObjects::new(store, lost, nth as u64));
+        self.groups.extend(more);
+        &mut self.groups[..count]
+    }
+
+    async fn route_by(&mut self, moment: StoredMoment, time: u64) -> Result<Route, Obstacle> {
+        let (marks, cluster) = (Vec::from_iter(moment.marks()), moment.source().cluster);
+        let mut groups = Vec::new();
+        {
+            let objects = self.groups(marks.len()).iter_mut().zip(marks);
+            let routes = objects.map(|(group, mark)| group.route(cluster, mark, time));
+            let mut routes = InOrder::new(routes, GROUPS_AT_ONCE);
+            while let Some(route) = routes.next_result().await {
+                groups.push(route?);
+            }
+        }
+        let states = self.groups.iter().flat_map(GroupObjects::lost_states);
+        let passed_over = self.passed_over.iter().chain(states).cloned().collect();
+        Ok(Route {
+            time,
+            moment,
+            groups,
+            passed_over,
+        })
+    }
+
+    async fn route_to(&mut self, at: u64) -> Result<Route, RouteError> {
+        let obstacle = match self.try_route_to(at).await {
+            Ok(route) => return Ok(route),
+            Err(obstacle) => obstacle,
+        };
+        let cause = obstacle.into_loss()?;
+        let periods = self.periods().await?;
+        let times = periods.iter().map(|one| at.clamp(one.first, one.last));
+        let nearest = times.min_by_key(|time| time.abs_diff(at));
+        // A running cluster may have stored the moment in the meantime.
+        if nearest == Some(at)
+            && let Ok(route) = self.try_route_to(at).await
+        {
+            return Ok(route);
+        }
+        Err(match (cause, nearest) {
+            (Some(cause), _) => RouteError::unusable(cause, nearest),
+            (None, None) => self.nothing_kept().await?,
+            (None, Some(nearest)) => match periods.partition_point(|one| one.last < at) {
+                0 => RouteError::TooEarly { at, nearest },
+                nth if nth == periods.len() => RouteError::TooLate { at, nearest },
+                nth => RouteError::Gap {
+                    at,
+                    before: periods[nth - 1].last,
+                    after: periods[nth].first,
+                },
+            },
+        })
+    }
+
+    async fn try_route_to(&mut self, at: u64) -> Result<Route, Obstacle> {
+        let mut from = Some(at);
+        while let Some(earliest) = from
+            && let Some(time) = oldest_moment(self.store, earliest).await?
+        {
+            if let Some(moment) = self.read(time).await? {
+                let route = self.route_by(moment, at).await?;
+                let is_first = route.groups.iter().all(|group| group.base.is_none())
+                    && newest_moment(self.store, at).await?.is_none();
+                if is_first && at < self.beginning(route.groups.len()).await? {
+                    return Err(Obstacle::NotKept);
+                }
+                return Ok(route);
+            }
+            from = time.checked_add(1);
+        }
+        let cause = self.passed_over.first().cloned();
+        Err(cause.map_or(Obstacle::NotKept, Obstacle::Object))
+    }
+
+    /// Returns the time of the cluster's first entry, or 0 if it is unknown. A time before it would
+    /// give an empty ledger, and is surely a mistake.
+    async fn beginning(&mut self, groups: usize) -> Result<u64, ObjectError> {
+        let times = self.groups(groups).iter_mut().map(GroupObjects::beginning);
+        let (mut times, mut earliest) = (InOrder::new(times, 4), None::<u64>);
+        while let Some(time) = times.next_result().await {
+            earliest = earliest.into_iter().chain(time?).min();
+        }
+        Ok(earliest.unwrap_or(0))
+    }
+
+    async fn newest_route(&mut self) -> Result<Route, RouteError> {
+        let (times, _) = moments::page(self.store, u64::MAX).await?;
+        for time in times.into_iter().take(NEWEST_TRIED) {
+            let obstacle = match self.read(time).await {
+                Ok(None) => continue,
+                Ok(Some(moment)) => match self.route_by(moment, time).await {
+                    Ok(route) => return Ok(route),
+                    Err(obstacle) => obstacle,
+                },
+                Err(error) => error.into(),
+            };
+            match obstacle.into_loss()? {
+                // With the right keys nothing is lost, so an older time is only offered.
+                Some(cause) if cause.is_of_keys() => {
+                    let nearest = self.periods().await?.last().map(|period| period.last);
+                    return Err(RouteError::unusable(cause, nearest));
+                }
+                Some(cause) => self.pass_over(cause),
+                None => {}
+            }
+        }
+        match self.periods().await?.last() {
+            Some(period) => self.route_to(period.last).await,
+            None => Err(self.nothing_kept().await?),
+        }
+    }
+
+    /// Returns the reason why the store has no time that can be restored.
+    async fn nothing_kept(&self) -> Result<RouteError, ObjectError> {
+        if let Some(cause) = self.passed_over.first() {
+            return Ok(RouteError::unusable(cause.clone(), None));
+        }
+        if newest_moment(self.store, u64::MAX).await?.is_some() {
+            return Ok(RouteError::Incomplete);
+        }
+        let groups = self.store.run(Groups::new()).await;
+        let groups = groups.map_err(|error| ObjectError::of_job("v1/", error))?;
+        Ok(match groups.is_empty() {
+            true => RouteError::Empty,
+            false => RouteError::NoMoments,
+        })
+    }
+}

@@ -1,0 +1,105 @@
+//! The reasons why a time cannot be restored.
+
+use crate::error::ObjectError;
+
+/// The reason why there is no route to a time. Times are in nanoseconds since the Unix epoch.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum RouteError {
+    /// The store has neither moments nor log.
+    #[error("the store is empty")]
+    Empty,
+    /// The store has log but no moment, like every store of a cluster below level 5.
+    #[error("the store has segments of the log but no moment, so it is not a backup yet")]
+    NoMoments,
+    /// The store has moments, but none has a base and an unbroken log for every group.
+    #[error("the store lacks the states or the log of all its moments")]
+    Incomplete,
+    /// The time is before all that are kept.
+    #[error("{} is not kept; the oldest time that can be restored is {}", utc(*.at), utc(*.nearest))]
+    TooEarly {
+        /// The requested time.
+        at: u64,
+        /// The oldest time that can be restored.
+        nearest: u64,
+    },
+    /// The time is after the newest complete moment.
+    #[error("{} is not stored; the newest time that can be restored is {}", utc(*.at), utc(*.nearest))]
+    TooLate {
+        /// The requested time.
+        at: u64,
+        /// The newest time that can be restored.
+        nearest: u64,
+    },
+    /// The time is between two periods that are kept.
+    #[error(
+        "{} is in a gap of the backup; the nearest times that can be restored are {} and {}",
+        utc(*.at), utc(*.before), utc(*.after)
+    )]
+    Gap {
+        /// The requested time.
+        at: u64,
+        /// The last time before the gap.
+        before: u64,
+        /// The first time after the gap.
+        after: u64,
+    },
+    /// An object that the time needs is missing or damaged.
+    #[error("{cause}; {}", offer(*.nearest))]
+    Lost {
+        /// The object and its defect.
+        cause: ObjectError,
+        /// The nearest time that can be restored without the object.
+        nearest: Option<u64>,
+    },
+    /// An object that the time needs cannot be decrypted.
+    #[error("{cause}; with the given keys, {}", offer(*.nearest))]
+    Keys {
+        /// The object and the error of the key provider.
+        cause: ObjectError,
+        /// The nearest time that can be restored with the given keys.
+        nearest: Option<u64>,
+    },
+    /// The store or the key provider failed, so nothing is known about the time.
+    #[error(transparent)]
+    Store(#[from] ObjectError),
+}
+
+impl RouteError {
+    /// Returns the error for an object that is lost or cannot be decrypted.
+    pub(super) const fn unusable(cause: ObjectError, nearest: Option<u64>) -> Self {
+        match cause.is_of_keys() {
+            true => Self::Keys { cause, nearest },
+            false => Self::Lost { cause, nearest },
+        }
+    }
+
+    /// Returns the nearest time that can be restored, if there is one.
+    #[must_use]
+    pub const fn nearest(&self) -> Option<u64> {
+        match *self {
+            Self::TooEarly { nearest, .. } | Self::TooLate { nearest, .. } => Some(nearest),
+            Self::Gap { at, before, after } if at.abs_diff(before) <= at.abs_diff(after) => {
+                Some(before)
+            }
+            Self::Gap { after, .. } => Some(after),
+            Self::Lost { nearest, .. } | Self::Keys { nearest, .. } => nearest,
+            Self::Empty | Self::NoMoments | Self::Incomplete | Self::Store(_) => None,
+        }
+    }
+}
+
+fn offer(nearest: Option<u64>) -> String {
+    match nearest {
+        Some(time) => format!("the nearest time that can be restored is {}", utc(time)),
+        None => "no time can be restored".to_owned(),
+    }
+}
+
+/// Formats nanoseconds since the Unix epoch in RFC 3339, without rounding, so that the text can be
+/// given back as a time to restore.
+#[must_use]
+pub fn utc(time: u64) -> String {
+    let stamp = jiff::Timestamp::from_nanosecond(time.into());
+    stamp.expect("64 bits end in the year 2554").to_string()
+}

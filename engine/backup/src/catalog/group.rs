@@ -1,0 +1,332 @@
+//! The states and the log of one group, as far as the store really has them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use cold::jobs::publish::Publish;
+use cold::jobs::{Job, JobError, Step};
+use cold::manifest::{Manifest, Stored};
+use cold::name::{Segment, edits_of, number_of_edit, segments_of};
+use cold::store::{Outcome, StoreError, Task};
+use sealed::SegmentReader;
+
+use super::GroupRoute;
+use crate::error::ObjectError;
+use crate::moment::Mark;
+use crate::name::{self, StateName};
+use crate::runner::Store;
+use crate::state::{self, StoredState};
+
+/// The reason why a moment does not lead to a time.
+pub(super) enum Obstacle {
+    /// The store never had a base and the log after it, or has given them up.
+    NotKept,
+    Object(ObjectError),
+}
+
+impl From<ObjectError> for Obstacle {
+    fn from(error: ObjectError) -> Self {
+        Self::Object(error)
+    }
+}
+
+impl Obstacle {
+    /// Returns the object that is lost or cannot be decrypted, if any. Fails if the store failed.
+    pub(super) fn into_loss(self) -> Result<Option<ObjectError>, ObjectError> {
+        match self {
+            Self::NotKept => Ok(None),
+            Self::Object(error) if error.is_permanent() => Ok(Some(error)),
+            Self::Object(error) => Err(error),
+        }
+    }
+}
+
+/// A base and the unbroken log after it, which lead to every mark in `first..=last`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Span {
+    pub(super) first: u64,
+    pub(super) last: u64,
+    /// The time of the base, or 0 for the empty ledger.
+    pub(super) since: u64,
+}
+
+/// A view of one group, which reads each state at most once.
+pub(crate) struct GroupObjects<'a> {
+    store: &'a Store,
+    lost: &'a BTreeSet<String>,
+    group: u64,
+    states: Option<Vec<StateName>>,
+    /// For each state that was read, its cluster or the reason why it is no base.
+    checked: BTreeMap<StateName, Result<u64, ObjectError>>,
+    /// The names of the blocks that the store has, once they were listed.
+    blocks: BTreeSet<String>,
+    manifest: Manifest,
+    /// The number of an edit that is lost, before which the manifest ends, and its defect.
+    lost_edit: Option<(u64, ObjectError)>,
+}
+
+impl<'a> GroupObjects<'a> {
+    pub(crate) const fn new(store: &'a Store, lost: &'a BTreeSet<String>, group: u64) -> Self {
+        Self {
+            store,
+            lost,
+            group,
+            states: None,
+            checked: BTreeMap::new(),
+            blocks: BTreeSet::new(),
+            manifest: Manifest::empty(group),
+            lost_edit: None,
+        }
+    }
+
+    /// Returns the defects of the states that were passed over.
+    pub(super) fn lost_states(&self) -> impl Iterator<Item = &ObjectError> {
+        self.checked.values().filter_map(|one| one.as_ref().err())
+    }
+
+    /// Returns the route from the newest whole base for `time` to this mark.
+    pub(super) async fn route(
+        &mut self,
+        cluster: u64,
+        mark: Mark,
+        time: u64,
+    ) -> Result<GroupRoute, Obstacle> {
+        let (mut base, mut defect) = (None, None);
+        for state in self.states().await?.into_iter().rev() {
+            if state.time <= time && state.index <= mark.index {
+                match self.defect_of(state, cluster).await? {
+                    Some(error) => defect = defect.or(Some(error)),
+                    None => {
+                        base = Some(state);
+                        break;
+                    }
+                }
+            }
+        }
+        let after = base.map_or(0, |base| base.index);
+        match (self.log(after, mark.index).await, defect) {
+            (Err(Obstacle::NotKept), Some(defect)) => Err(defect.into()),
+            (segments, _) => Ok(GroupRoute {
+                base,
+                mark,
+                segments: segments?,
+            }),
+        }
+    }
+
+    /// Returns the spans of the group in the order of their indexes, each from its oldest base.
+    pub(super) async fn spans(&mut self, cluster: u64) -> Result<Vec<Span>, ObjectError> {
+        let mut segments = self.segments(1..=u64::MAX).await?;
+        let defects = self.defects(&segments).await?;
+        segments.retain(|segment| !defects.contains_key(&segment.first));
+        let span = |first: u64, since| {
+            let later = &segments[segments.partition_point(|one| one.last <= first)..];
+            let mut last = first;
+            for segment in later {
+                if segment.first > last.saturating_add(1) {
+                    break;
+                }
+                last = segment.last;
+            }
+            Span { first, last, since }
+        };
+        let mut spans = vec![span(0, 0)];
+        for state in self.states().await? {
+            let is_new = spans.last().is_some_and(|span| span.last < state.index);
+            if is_new && self.defect_of(state, cluster).await?.is_none() {
+                spans.push(span(state.index, state.time));
+            }
+        }
+        Ok(spans)
+    }
+
+    /// Returns the time of the group's first entry that has one.
+    pub(super) async fn beginning(&mut self) -> Result<Option<u64>, ObjectError> {
+        let Some(first) = self.segments(1..=1).await?.pop() else {
+            return Ok(None);
+        };
+        let file = match self.store.segment(first).await {
+            Err(error) if error.is_permanent() => return Ok(None),
+            file => file?,
+        };
+        Ok(SegmentReader::open(file).ok().and_then(|reader| {
+            let entries = reader.entries(1).map_while(Result::ok);
+            entries.map(|entry| entry.time).find(|time| *time > 0)
+        }))
+    }
+
+    /// Returns the names of the states, oldest first.
+    pub(crate) async fn states(&mut self) -> Result<Vec<StateName>, ObjectError> {
+        if self.states.is_none() {
+            self.states = Some(state::list(self.store, self.group).await?);
+        }
+        Ok(self.states.clone().unwrap_or_default())
+    }
+
+    /// Returns whether a state can be read and the store has all its blocks.
+    pub(crate) async fn is_whole(&mut self, state: StateName) -> Result<bool, ObjectError> {
+        if !self.checked.contains_key(&state) {
+            match self.check(state).await {
+                Err(error) if !error.is_permanent() => return Err(error),
+                checked => self.checked.insert(state, checked),
+            };
+        }
+        Ok(self.checked[&state].is_ok())
+    }
+
+    /// Returns the reason why a state is no base for this cluster, if there is one.
+    async fn defect_of(
+        &mut self,
+        state: StateName,
+        cluster: u64,
+    ) -> Result<Option<ObjectError>, ObjectError> {
+        self.is_whole(state).await?;
+        Ok(match &self.checked[&state] {
+            Ok(own) if *own == cluster => None,
+            Ok(own) => {
+                let cause = format!("it belongs to cluster {own} and not to cluster {cluster}");
+                Some(ObjectError::damaged(&state.object(), cause))
+            }
+            Err(error) => Some(error.clone()),
+        })
+    }
+
+    /// Checks that the store has all blocks of a state, and returns the state's cluster.
+    async fn check(&mut self, state: StateName) -> Result<u64, ObjectError> {
+        if self.lost.contains(&state.object()) {
+            return Err(ObjectError::unreadable(&state.object()));
+        }
+        let stored = StoredState::get(self.store, state).await?;
+        let (archive, group) = (stored.archive(), self.group);
+        let blocks = archive.blocks();
+        let blocks = Vec::from_iter(blocks.map(|(owner, block)| block.object(group, owner)));
+        if let Some(lost) = blocks.iter().find(|name| self.lost.contains(*name)) {
+            return Err(ObjectError::unreadable(lost));
+        }
+        for prefix in [name::blocks_of(group), name::chapters_of(group)] {
+            let is_new = |name: &&String| name.starts_with(&prefix) && !self.blocks.contains(*name);
+            let wanted = BTreeSet::from_iter(blocks.iter().filter(is_new).cloned());
+            if let Some(name) = self.store.missing(&prefix, &wanted).await?.pop_first() {
+                return Err(ObjectError::Missing(name));
+            }
+            self.blocks.extend(wanted);
+        }
+        Ok(archive.cluster.to_native())
+    }
+
+    /// Returns whether the store has all entries after `after` up to `last`.
+    pub(crate) async fn has_log(&mut self, after: u64, last: u64) -> Result<bool, ObjectError> {
+        match self.log(after, last).await {
+            Ok(_) => Ok(after <= last),
+            Err(obstacle) => obstacle.into_loss().map(|_| false),
+        }
+    }
+
+    /// Returns the segments with the entries after `after` up to `last`.
+    async fn log(&mut self, after: u64, last: u64) -> Result<Vec<Segment>, Obstacle> {
+        if after >= last {
+            return Ok(Vec::new());
+        }
+        let segments = self.segments(after + 1..=last).await?;
+        let joined = |upto: u64, one: &Segment| (one.first <= upto + 1).then_some(one.last);
+        match (segments.iter().try_fold(after, joined), &self.lost_edit) {
+            (Some(upto), _) if upto >= last => {}
+            (Some(_), Some((_, defect))) => return Err(defect.clone().into()),
+            _ => return Err(Obstacle::NotKept),
+        }
+        match self.defects(&segments).await?.pop_first() {
+            Some((_, defect)) => Err(defect.into()),
+            None => Ok(segments),
+        }
+    }
+
+    /// Returns the defect of each of these segments that is lost, by its first index.
+    async fn defects(
+        &self,
+        segments: &[Segment],
+    ) -> Result<BTreeMap<u64, ObjectError>, ObjectError> {
+        let names = BTreeSet::from_iter(segments.iter().map(Segment::object));
+        let missing = self.store.missing(&segments_of(self.group), &names).await?;
+        let defect = |segment: &Segment| match segment.object() {
+            name if missing.contains(&name) => Some((segment.first, ObjectError::Missing(name))),
+            name if self.lost.contains(&name) => {
+                Some((segment.first, ObjectError::unreadable(&name)))
+            }
+            _ => None,
+        };
+        Ok(segments.iter().filter_map(defect).collect())
+    }
+
+    async fn segments(
+        &mut self,
+        indexes: RangeInclusive<u64>,
+    ) -> Result<Vec<Segment>, ObjectError> {
+        let lines = self.lines(indexes).await?;
+        Ok(lines.iter().map(|line| line.segment).collect())
+    }
+
+    /// Returns the lines that overlap `indexes` in the newest manifest whose edits are all there.
+    pub(crate) async fn lines(
+        &mut self,
+        indexes: RangeInclusive<u64>,
+    ) -> Result<Vec<Stored>, ObjectError> {
+        self.manifest = loop {
+            let mut asked = None;
+            let end = self.lost_edit.as_ref().map_or(u64::MAX, |lost| lost.0);
+            let job = ReadBefore {
+                publish: Publish::reading(self.manifest.clone(), indexes.clone()),
+                group: self.group,
+                end,
+                asked: &mut asked,
+            };
+            let error = match self.store.run(job).await {
+                Ok(manifest) => break manifest,
+                Err(error) => error,
+            };
+            let Some(number) = asked.filter(|number| *number < end) else {
+                return Err(ObjectError::of_job(&edits_of(self.group), error));
+            };
+            let error = ObjectError::of_job(&cold::name::edit(self.group, number), error);
+            if !error.is_loss() {
+                return Err(error);
+            }
+            (self.lost_edit, self.manifest) = (Some((number, error)), Manifest::empty(self.group));
+        };
+        let overlaps = |one: &Segment| one.first <= *indexes.end() && *indexes.start() <= one.last;
+        let lines = self.manifest.segments().iter().copied();
+        Ok(lines.filter(|line| overlaps(&line.segment)).collect())
+    }
+}
+
+/// The job that reads a manifest as if the edits from the number `end` on did not exist.
+struct ReadBefore<'a> {
+    publish: Publish,
+    group: u64,
+    end: u64,
+    /// The number of the edit that the last task read, if it read one.
+    asked: &'a mut Option<u64>,
+}
+
+impl Job for ReadBefore<'_> {
+    type Output = Manifest;
+
+    fn step(&mut self, budget: usize) -> Step<Manifest> {
+        let step = self.publish.step(budget);
+        match &step {
+            Step::Ask(Task::Head { name })
+                if number_of_edit(self.group, name) >= Some(self.end) =>
+            {
+                self.publish.ended(Err(StoreError::NotFound));
+                return Step::Again;
+            }
+            Step::Ask(Task::Get { name, .. }) => *self.asked = number_of_edit(self.group, name),
+            Step::Ask(_) | Step::Failed(JobError::Confused) => *self.asked = None,
+            _ => {}
+        }
+        step
+    }
+
+    fn ended(&mut self, result: Result<Outcome, StoreError>) {
+        self.publish.ended(result);
+    }
+}

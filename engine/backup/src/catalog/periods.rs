@@ -1,0 +1,127 @@
+//! Finds the periods that can be restored, without reading all moments.
+//!
+//! The marks of a group never decrease from one moment to the next. So if two moments have their
+//! marks in the same spans, all moments between them have too, and bisection finds the changes.
+
+use super::group::Span;
+use super::moments::{newest_moment, oldest_moment};
+use super::{GROUPS_AT_ONCE, Survey};
+use crate::error::ObjectError;
+use crate::runner::InOrder;
+
+/// A range of times, each of which can be restored, in nanoseconds since the Unix epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Period {
+    /// The oldest time.
+    pub first: u64,
+    /// The newest time, which is that of a moment.
+    pub last: u64,
+}
+
+/// A moment, and the position of its marks.
+#[derive(Clone)]
+struct Probe {
+    time: u64,
+    /// For each group, the number of spans that begin at or before the mark, and the time of the
+    /// base if the last of them holds the mark. It is `None` if the moment cannot be decrypted.
+    places: Option<Vec<(usize, Option<u64>)>>,
+}
+
+impl Survey<'_> {
+    pub(super) async fn periods(&mut self) -> Result<Vec<Period>, ObjectError> {
+        // The newest moment is read before the spans, so that a running cluster cannot outrun them.
+        let (mut spans, mut periods) = (Vec::new(), Vec::<Period>::new());
+        let Some(newest) = self.probe(0, u64::MAX, u64::MAX, &mut spans).await? else {
+            return Ok(periods);
+        };
+        let mut pending = vec![newest];
+        let oldest = self.probe(0, 0, pending[0].time, &mut spans).await?;
+        pending.extend(oldest.filter(|oldest| oldest.time < pending[0].time));
+        let mut done: Option<Probe> = None;
+        while let Some(next) = pending.last().cloned() {
+            if let Some(done) = done.as_ref().filter(|done| done.places != next.places) {
+                let (first, last) = (done.time + 1, next.time - 1);
+                let middle = first.midpoint(last);
+                if let Some(between) = self.probe(first, middle, last, &mut spans).await? {
+                    pending.push(between);
+                    continue;
+                }
+            }
+            if let Some(places) = &next.places
+                && let Some(since) = places.iter().try_fold(0, |max, one| Some(one.1?.max(max)))
+            {
+                let first = match &done {
+                    Some(done) => since.max(done.time + 1),
+                    None if since == 0 => self.beginning(places.len()).await?.min(next.time),
+                    None => since,
+                };
+                let last = next.time;
+                match periods.last_mut() {
+                    Some(period) if period.last + 1 == first => period.last = last,
+                    _ if first <= last => periods.push(Period { first, last }),
+                    _ => {}
+                }
+            }
+            done = pending.pop();
+        }
+        Ok(periods)
+    }
+
+    /// Returns a moment in `first..=last` that is not lost: the newest up to `middle`, or else the
+    /// oldest after it.
+    async fn probe(
+        &mut self,
+        first: u64,
+        middle: u64,
+        last: u64,
+        spans: &mut Vec<Vec<Span>>,
+    ) -> Result<Option<Probe>, ObjectError> {
+        let (mut down, mut up) = (Some(middle), middle.checked_add(1));
+        loop {
+            let time = match (down, up) {
+                (Some(from), _) => newest_moment(self.store, from).await?,
+                (None, Some(from)) => oldest_moment(self.store, from).await?,
+                (None, None) => return Ok(None),
+            };
+            let time = time.filter(|time| (first..=last).contains(time));
+            if let Some(time) = time
+                && let Some(probe) = self.place(time, spans).await?
+            {
+                return Ok(Some(probe));
+            }
+            match down {
+                Some(_) => down = time.and_then(|time| time.checked_sub(1)),
+                None => up = time.and_then(|time| time.checked_add(1)),
+            }
+        }
+    }
+
+    async fn place(
+        &mut self,
+        time: u64,
+        spans: &mut Vec<Vec<Span>>,
+    ) -> Result<Option<Probe>, ObjectError> {
+        let moment = match self.read(time).await {
+            Ok(Some(moment)) => moment,
+            Err(error) if error.is_of_keys() => {
+                self.pass_over(error);
+                return Ok(Some(Probe { time, places: None }));
+            }
+            other => return other.map(|_| None),
+        };
+        let (marks, cluster) = (Vec::from_iter(moment.marks()), moment.source().cluster);
+        let unknown = self.groups(marks.len()).iter_mut().skip(spans.len());
+        let mut found = InOrder::new(unknown.map(|group| group.spans(cluster)), GROUPS_AT_ONCE);
+        while let Some(of_group) = found.next_result().await {
+            spans.push(of_group?);
+        }
+        let places = marks.iter().zip(spans.iter()).map(|(mark, spans)| {
+            let begun = spans.partition_point(|span| span.first <= mark.index);
+            let span = spans[..begun].last().filter(|span| mark.index <= span.last);
+            (begun, span.map(|span| span.since))
+        });
+        let places = Some(places.collect());
+        Ok(Some(Probe { time, places }))
+    }
+}

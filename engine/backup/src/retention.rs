@@ -1,0 +1,120 @@
+//! Retention, which removes states, blocks and moments without making a kept time unrestorable.
+//!
+//! An object goes only for one of two reasons, and each removal is safe on its own. So a crash at
+//! any step does no harm, and neither does a second leader with an older view.
+//!
+//! - **Thinning.** An older state with unbroken log stands in for a state, and a later moment with
+//!   unbroken log for a moment. Stand-ins always lie in the same direction, so two leaders cannot
+//!   each remove the object on which the other relies.
+//! - **Expiry.** The *horizon* is the start of the kept period, or the newest moment if that is
+//!   older. Moments before it go, and so do the states and the log before its base. That base is
+//!   always a state that thinning never removes.
+//!
+//! Chapters are never removed, because every later state needs them.
+
+mod locks;
+mod moments;
+mod states;
+
+use cold::limits::REFUSALS_MAX;
+use cold::offload::Policy;
+use cold::store::{Outcome, Task};
+
+pub use self::moments::thin_moments;
+pub use self::states::thin_group;
+use crate::catalog::{newest_moment, oldest_moment};
+use crate::error::ObjectError;
+use crate::moment::StoredMoment;
+use crate::runner::{InOrder, Store};
+
+const SECOND: u64 = 1_000_000_000;
+const MINUTE: u64 = 60 * SECOND;
+const HOUR: u64 = 60 * MINUTE;
+const DAY: u64 = 24 * HOUR;
+const MONTH: u64 = 30 * DAY;
+
+/// The number of objects that are removed or locked concurrently.
+const AT_ONCE: usize = 8;
+
+/// Returns the length of the kept period in nanoseconds, or `None` if everything is kept.
+const fn period_of(policy: Policy) -> Option<u64> {
+    match policy {
+        Policy::Keep => None,
+        Policy::Expire(seconds) | Policy::Lock(seconds) => Some(seconds.saturating_mul(SECOND)),
+    }
+}
+
+/// The oldest time that must stay restorable, and the moment that restores it.
+struct Horizon {
+    time: u64,
+    moment: StoredMoment,
+}
+
+/// Returns the horizon, or `None` if nothing may expire.
+async fn horizon(store: &Store, policy: Policy) -> Result<Option<Horizon>, ObjectError> {
+    let Some(period) = period_of(policy) else {
+        return Ok(None);
+    };
+    let start = store.wall().saturating_sub(period);
+    let mut from = Some(start);
+    while let Some(earliest) = from
+        && let Some(found) = oldest_moment(store, earliest).await?
+    {
+        if let Some(moment) = read_moment(store, found).await? {
+            let time = start;
+            return Ok(Some(Horizon { time, moment }));
+        }
+        from = found.checked_add(1);
+    }
+    let mut from = Some(start);
+    while let Some(latest) = from
+        && let Some(time) = newest_moment(store, latest).await?
+    {
+        if let Some(moment) = read_moment(store, time).await? {
+            return Ok(Some(Horizon { time, moment }));
+        }
+        from = time.checked_sub(1);
+    }
+    Ok(None)
+}
+
+/// Reads a moment. Returns `None` if it is lost or its key is.
+async fn read_moment(store: &Store, time: u64) -> Result<Option<StoredMoment>, ObjectError> {
+    match StoredMoment::get(store, time).await {
+        Err(error) if error.is_permanent() => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+/// Removes an object unless it is locked, and returns whether it is gone.
+async fn remove(store: &Store, name: String, policy: Policy) -> Result<bool, ObjectError> {
+    // A bucket with versions accepts the deletion of a locked object, and then hides the object.
+    let is_locking = matches!(policy, Policy::Lock(_));
+    let asking = match is_locking {
+        true => store.clone(),
+        false => store.with_attempts(1),
+    };
+    match asking.perform(Task::LockOf { name: name.clone() }).await {
+        Ok(Outcome::LockedUntil(until)) if until > store.wall() / SECOND => return Ok(false),
+        Err(error) if is_locking && error.is_passing() => {
+            return Err(ObjectError::of_task(&name, error));
+        }
+        _ => {}
+    }
+    match store.perform(Task::Delete { name: name.clone() }).await {
+        Err(error) if error.is_passing() => Err(ObjectError::of_task(&name, error)),
+        result => Ok(result.is_ok()),
+    }
+}
+
+/// Removes objects, the oldest first. It gives up when many are locked, as the rest are younger.
+async fn remove_all(store: &Store, names: Vec<String>, policy: Policy) -> Result<(), ObjectError> {
+    let removals = names.into_iter().map(|name| remove(store, name, policy));
+    let (mut removals, mut refused) = (InOrder::new(removals, AT_ONCE), 0);
+    while refused < REFUSALS_MAX
+        && let Some(is_gone) = removals.next_result().await
+    {
+        refused += usize::from(!is_gone?);
+    }
+    Ok(())
+}

@@ -1,0 +1,95 @@
+//! Thins and expires moments. Any earlier time can be restored from a later moment, so few suffice.
+
+use std::collections::BTreeSet;
+
+use cold::offload::Policy;
+
+use super::{DAY, HOUR, MINUTE, MONTH, horizon, read_moment, remove_all};
+use crate::catalog::group::GroupObjects;
+use crate::catalog::moments::page;
+use crate::error::ObjectError;
+use crate::moment::StoredMoment;
+use crate::name;
+use crate::runner::Store;
+
+/// Returns the interval in which one moment of this age is kept.
+const fn interval(age: u64) -> u64 {
+    match age {
+        0..HOUR => 1,
+        HOUR..DAY => MINUTE,
+        DAY..MONTH => HOUR,
+        _ => DAY,
+    }
+}
+
+/// Removes the moments that have expired or that later ones stand in for. It keeps all of the last
+/// hour, one a minute for a day, one an hour for a month and then one a day, and always the newest
+/// moment and the newest before each gap.
+///
+/// # Errors
+/// Fails if the store fails. It can be repeated at any time.
+pub async fn thin_moments(store: &Store, policy: Policy) -> Result<(), ObjectError> {
+    let (horizon, wall) = (horizon(store, policy).await?, store.wall());
+    let kept_from = horizon.map_or(0, |horizon| horizon.time);
+    let mut from = match policy {
+        // The moments of the kept period are locked, and there may be millions of them.
+        Policy::Lock(_) => kept_from.checked_sub(1),
+        _ => Some(wall.saturating_sub(HOUR).max(kept_from)),
+    };
+    let mut times = Vec::new();
+    while let Some(newest) = from {
+        let (listed, has_more) = page(store, newest).await?;
+        let oldest = listed.last().filter(|_| has_more);
+        from = oldest.and_then(|oldest| oldest.checked_sub(1));
+        times.extend(listed);
+    }
+    times.reverse();
+    let (expired, kept) = times.split_at(times.partition_point(|time| *time < kept_from));
+    let (mut doomed, lost, mut groups) = (expired.to_vec(), BTreeSet::new(), Vec::new());
+    let slot = |time: &u64| {
+        let interval = interval(wall.saturating_sub(*time));
+        (interval, time / interval)
+    };
+    let mut runs = Vec::from_iter(kept.chunk_by(|one, next| slot(one) == slot(next)));
+    while let Some(run) = runs.pop() {
+        let [oldest, .., newest] = *run else {
+            continue;
+        };
+        let last = run.len() - 1;
+        let Some(newest) = read_moment(store, newest).await? else {
+            runs.push(&run[..last]);
+            continue;
+        };
+        let Some(oldest) = read_moment(store, oldest).await? else {
+            runs.push(&run[1..]);
+            continue;
+        };
+        let more = groups.len() as u64..newest.marks().len() as u64;
+        groups.extend(more.map(|group| GroupObjects::new(store, &lost, group)));
+        if stands_in(&mut groups, &newest, &oldest).await? {
+            doomed.extend(&run[..last]);
+        } else if last > 1 {
+            runs.extend([&run[..=last / 2], &run[last / 2..]]);
+        }
+    }
+    doomed.sort_unstable();
+    remove_all(
+        store,
+        doomed.into_iter().map(name::moment).collect(),
+        policy,
+    )
+    .await
+}
+
+/// Returns whether the store has every group's log from the earlier moment to the later one.
+async fn stands_in(
+    groups: &mut [GroupObjects<'_>],
+    later: &StoredMoment,
+    earlier: &StoredMoment,
+) -> Result<bool, ObjectError> {
+    let mut is_joined = later.source().cluster == earlier.source().cluster;
+    for (group, (from, to)) in groups.iter_mut().zip(earlier.marks().zip(later.marks())) {
+        is_joined = is_joined && group.has_log(from.index, to.index).await?;
+    }
+    Ok(is_joined)
+}

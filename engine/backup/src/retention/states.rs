@@ -1,0 +1,147 @@
+//! Thins and expires the states of one group, and removes the blocks that no state names.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cold::offload::{GRACE, Policy};
+
+use super::{DAY, HOUR, Horizon, MINUTE, MONTH, SECOND};
+use super::{horizon, locks, period_of, remove, remove_all};
+use crate::catalog::group::GroupObjects;
+use crate::error::ObjectError;
+use crate::mutants::{Mutant, is_planted};
+use crate::name::{self, StateName};
+use crate::runner::Store;
+use crate::state::StoredState;
+
+/// The number of newest states that are not thinned.
+const NEWEST_KEPT: usize = 2;
+
+/// Returns the longest interval in which only one state is kept. The log expires in steps of this
+/// length, so it is a small part of the kept period. Each interval is a multiple of the shorter ones.
+fn longest_interval(policy: Policy) -> u64 {
+    let Some(period) = period_of(policy) else {
+        return MONTH;
+    };
+    let mut intervals = [DAY, HOUR, MINUTE, SECOND].into_iter();
+    intervals.find(|one| *one <= period / 4).unwrap_or(1)
+}
+
+/// Returns the interval in which one state of this age is kept.
+fn interval(age: u64, policy: Policy) -> u64 {
+    longest_interval(policy).min(match age {
+        0..DAY => HOUR,
+        DAY..MONTH => DAY,
+        _ => MONTH,
+    })
+}
+
+/// Removes the states of a group that have expired or that older ones stand in for, and then the
+/// blocks that no state names. It keeps the newest two states, one an hour for a day, one a day for
+/// a month and then one a month, and always the first state after each gap. Under
+/// [`Policy::Lock`], it also extends the locks of old objects that the kept period still needs.
+///
+/// Returns the highest log index that may expire, which is 0 while all log is needed.
+///
+/// # Errors
+/// Fails if the store fails. It can be repeated at any time.
+pub async fn thin_group(store: &Store, group: u64, policy: Policy) -> Result<u64, ObjectError> {
+    let (horizon, lost) = (horizon(store, policy).await?, BTreeSet::new());
+    let mut objects = GroupObjects::new(store, &lost, group);
+    let states = objects.states().await?;
+    // Thinning never removes the first state of a longest interval.
+    let (mut anchors, mut seen) = (states.clone(), BTreeSet::new());
+    anchors.retain(|state| seen.insert(state.time / longest_interval(policy)));
+    let base = match &horizon {
+        Some(horizon) => base_of(&mut objects, &anchors, horizon).await?,
+        None => None,
+    };
+    let expires_upto = base.map_or(0, |base| base.index);
+    if let Policy::Lock(seconds) = policy {
+        anchors.retain(|anchor| Some(*anchor) >= base);
+        locks::extend(store, &mut objects, &anchors, expires_upto, seconds).await?;
+    }
+    let thinned_after = horizon.map_or(0, |horizon| horizon.time);
+    let (mut kept, wall) = (Vec::<StateName>::new(), store.wall());
+    for (nth, state) in states.iter().copied().enumerate() {
+        let interval = interval(wall.saturating_sub(state.time), policy);
+        let is_thinned = state.time > thinned_after && nth + NEWEST_KEPT < states.len();
+        let is_needless = match kept.last().copied() {
+            _ if Some(state) < base => true,
+            _ if Some(state) == base => is_planted(Mutant::BaseStateRemoved),
+            Some(older) if is_thinned && older.time / interval == state.time / interval => {
+                older.time <= state.time
+                    && objects.has_log(older.index, state.index).await?
+                    && objects.is_whole(older).await?
+            }
+            _ => false,
+        };
+        if !(is_needless && remove(store, state.object(), policy).await?) {
+            kept.push(state);
+        }
+    }
+    remove_blocks(store, group, &kept, policy).await?;
+    Ok(expires_upto)
+}
+
+/// Returns the newest of these states that is whole and is a base for the horizon.
+async fn base_of(
+    objects: &mut GroupObjects<'_>,
+    states: &[StateName],
+    horizon: &Horizon,
+) -> Result<Option<StateName>, ObjectError> {
+    let marks = Vec::from_iter(horizon.moment.marks());
+    for state in states.iter().rev().copied() {
+        let mark = marks.get(state.group as usize);
+        if state.time <= horizon.time
+            && mark.is_some_and(|mark| state.index <= mark.index)
+            && objects.is_whole(state).await?
+        {
+            return Ok(Some(state));
+        }
+    }
+    Ok(None)
+}
+
+/// Removes the blocks of snapshots that are past the grace period and that none of `states` names.
+/// An upload may continue with old blocks, so those from the newest state's index on stay.
+async fn remove_blocks(
+    store: &Store,
+    group: u64,
+    states: &[StateName],
+    policy: Policy,
+) -> Result<(), ObjectError> {
+    let Some(newest) = states.last() else {
+        return Ok(());
+    };
+    let (now, mut by_index) = (store.wall() / SECOND, BTreeMap::<u64, Vec<_>>::new());
+    for block in store.list_all(&name::blocks_of(group)).await? {
+        if let Some(index) = name::index_of_block(group, &block.name)
+            && index < newest.index
+            && block.written.saturating_add(GRACE) < now
+        {
+            by_index.entry(index).or_default().push(block);
+        }
+    }
+    let mut doomed = Vec::new();
+    for (index, mut blocks) in by_index {
+        for state in states.iter().filter(|state| state.index == index) {
+            // Stray blocks at the index of a state are rare, so its table is read only for a day.
+            if blocks.iter().all(|block| block.written + 2 * GRACE < now) {
+                blocks.clear();
+                break;
+            }
+            match StoredState::get(store, *state).await {
+                Ok(stored) => {
+                    let named = stored.archive().blocks();
+                    let named = named.map(|(owner, block)| block.object(group, owner));
+                    let named = BTreeSet::from_iter(named);
+                    blocks.retain(|block| !named.contains(&block.name));
+                }
+                Err(error) if error.is_permanent() => blocks.clear(),
+                Err(error) => return Err(error),
+            }
+        }
+        doomed.extend(blocks.into_iter().map(|block| block.name));
+    }
+    remove_all(store, doomed, policy).await
+}

@@ -1,0 +1,173 @@
+//! The routes and periods that the catalog finds, and its refusals.
+
+use std::collections::BTreeSet;
+
+use backup::catalog::{self, RouteError};
+use backup::error::ObjectError;
+use backup::name::{self, StateName};
+use backup::runner::Runner;
+use cold::key::FileKeeper;
+use cold::store::memory::Memory;
+use cold::store::{ObjectStore, Task};
+
+use crate::history::{DAY, HOUR, History, SECOND, START};
+
+/// Returns two groups with a moment and an entry each in the hours 1 to 6, and the states of group
+/// 0 in the hours 2 and 4.
+fn six_hours() -> (History, [StateName; 2]) {
+    let (mut history, mut states) = (History::new(2), Vec::new());
+    for hour in 1..=6 {
+        history.step(HOUR);
+        states.extend([2, 4].contains(&hour).then(|| history.state(0)));
+    }
+    (history, states.try_into().unwrap())
+}
+
+const fn hour(number: u64) -> u64 {
+    START + number * HOUR
+}
+
+#[test]
+fn a_route_has_the_next_moment_the_newest_base_and_the_log_between_and_writes_nothing() {
+    let (mut history, [_, second]) = six_hours();
+    let created = history.runner.objects().tasks_done("create");
+    let route = history.route(Some(hour(4) + 1)).unwrap();
+    assert_eq!((route.time, route.moment.time()), (hour(4) + 1, hour(5)));
+    let logs = route.groups.iter().map(|group| {
+        let firsts = group.segments.iter().map(|segment| segment.first);
+        (group.base, Vec::from_iter(firsts))
+    });
+    let expected = [(Some(second), vec![5]), (None, vec![1, 2, 3, 4, 5])];
+    assert_eq!(Vec::from_iter(logs), expected);
+    assert_eq!(history.route(None).unwrap().time, hour(6));
+    assert_eq!(history.periods(), [(hour(1), hour(6))]);
+    let objects = history.runner.objects();
+    assert_eq!(objects.tasks_done("create"), created);
+    assert_eq!(objects.tasks_done("delete") + objects.tasks_done("lock"), 0);
+}
+
+#[test]
+fn a_time_that_is_not_kept_is_refused_with_the_nearest_that_is() {
+    let (mut history, _) = six_hours();
+    history.last[1] += 3;
+    history.wall = hour(9);
+    history.state(1);
+    history.step(HOUR);
+    assert_eq!(history.periods(), [(hour(1), hour(6)), (hour(9), hour(10))]);
+    let mut refusal = |at| history.route(Some(at)).unwrap_err();
+    let (at, nearest) = (hour(1) - 1, hour(1));
+    assert_eq!(refusal(at), RouteError::TooEarly { at, nearest });
+    let (at, nearest) = (u64::MAX, hour(10));
+    assert_eq!(refusal(at), RouteError::TooLate { at, nearest });
+    let (at, before, after) = (hour(8), hour(6), hour(9));
+    assert_eq!(refusal(at), RouteError::Gap { at, before, after });
+    assert_eq!(refusal(at).nearest(), Some(after));
+    let text = refusal(at).to_string();
+    assert!(
+        text.ends_with("2027-07-01T06:00:00Z and 2027-07-01T09:00:00Z"),
+        "{text}"
+    );
+    assert!(history.route(Some(after)).is_ok());
+}
+
+#[test]
+fn a_store_without_a_complete_moment_says_what_it_lacks() {
+    let mut history = History::new(2);
+    for at in [None, Some(START)] {
+        assert_eq!(history.route(at).unwrap_err(), RouteError::Empty);
+    }
+    history.log(0);
+    assert_eq!(history.route(None).unwrap_err(), RouteError::NoMoments);
+    history.last[1] = 4;
+    history.moment();
+    assert_eq!(history.route(None).unwrap_err(), RouteError::Incomplete);
+    assert_eq!(history.periods(), []);
+}
+
+#[test]
+fn a_damaged_moment_is_passed_over_for_the_next_and_a_lost_state_for_an_older_one() {
+    let (mut history, [first, second]) = six_hours();
+    history.damage(&name::moment(hour(5)));
+    let block = history.names(&name::blocks_of(0)).pop().unwrap();
+    history.runner.objects().lose(&block);
+    let route = history.route(Some(hour(5))).unwrap();
+    assert_eq!(
+        (route.moment.time(), route.groups[0].base),
+        (hour(6), Some(first))
+    );
+    assert_eq!(route.passed_over[1..], [ObjectError::Missing(block)]);
+    let lost = BTreeSet::from([first.object(), second.object()]);
+    let route = history.run(async |store| catalog::route_avoiding(store, None, &lost).await);
+    assert_eq!(route.unwrap().groups[0].base, None);
+    history.damage(&name::moment(hour(6)));
+    assert_eq!(history.route(None).unwrap().time, hour(4));
+    let refusal = history.route(Some(hour(5))).unwrap_err();
+    assert!(matches!(refusal, RouteError::Lost { .. }), "{refusal}");
+    assert_eq!(refusal.nearest(), Some(hour(4)));
+}
+
+#[test]
+fn the_newest_moment_is_the_newest_whose_objects_have_all_arrived() {
+    let late = |history: &mut History| history.names(&cold::name::segments_of(1))[7].clone();
+    let edit = |_: &mut History| cold::name::edit(1, 8);
+    for object in [late, edit] as [fn(&mut History) -> String; 2] {
+        let (mut history, _) = six_hours();
+        for _ in 0..20 {
+            history.step(SECOND);
+        }
+        let object = object(&mut history);
+        history.runner.objects().lose(&object);
+        assert_eq!(history.route(None).unwrap().time, hour(6) + SECOND);
+        let refusal = history.route(Some(hour(6) + 2 * SECOND)).unwrap_err();
+        let (cause, nearest) = (ObjectError::Missing(object), Some(hour(6) + SECOND));
+        assert_eq!(refusal, RouteError::Lost { cause, nearest });
+    }
+}
+
+#[test]
+fn missing_and_wrong_keys_are_told_from_damage() {
+    let keeper = |name: &str, digits: &str| {
+        Box::new(FileKeeper::parse(&format!("{name} {}", digits.repeat(32))).unwrap())
+    };
+    let memory = Memory::new().with_keeper(keeper("first", "ab"));
+    let mut history = History::on(Runner::new(memory, true), 1);
+    history.step(HOUR);
+    let give = |history: &mut History, name, digits| {
+        let memory = std::mem::take(history.runner.objects());
+        *history.runner.objects() = memory.with_keeper(keeper(name, digits));
+    };
+    give(&mut history, "second", "cd");
+    history.step(HOUR);
+    for (name, digits, expected) in [
+        ("first", "ab", Some(hour(1))),
+        ("first", "ee", None),
+        ("third", "ab", None),
+    ] {
+        give(&mut history, name, digits);
+        let refusal = history.route(None).unwrap_err();
+        assert!(matches!(refusal, RouteError::Keys { .. }), "{refusal}");
+        assert_eq!(refusal.nearest(), expected);
+    }
+}
+
+#[test]
+fn a_moment_is_found_among_many_with_few_listings() {
+    let mut history = History::new(1);
+    let times = (0..40_000).map(|nth| START + nth / 10_000 * DAY + nth * 2 * SECOND);
+    let times = Vec::from_iter(times);
+    for time in &times {
+        let (name, pieces) = (name::moment(*time), Vec::new());
+        let objects = history.runner.objects();
+        objects.submit(0, Task::Create { name, pieces }).unwrap();
+        objects.poll(&mut Vec::new());
+    }
+    for at in [0, times[9_999] + 1, times[23_456], times[39_999] + 1] {
+        let before = history.runner.objects().tasks_done("list");
+        let found = history.run(async |store| catalog::oldest_moment(store, at).await);
+        assert_eq!(found, Ok(times.iter().copied().find(|time| *time >= at)));
+        let found = history.run(async |store| catalog::newest_moment(store, at).await);
+        assert_eq!(found, Ok(times.iter().copied().rfind(|time| *time <= at)));
+        let listings = history.runner.objects().tasks_done("list") - before;
+        assert!(listings < 25, "{listings} listings");
+    }
+}

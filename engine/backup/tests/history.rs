@@ -1,0 +1,158 @@
+//! Writes the objects of a made-up cluster, as its leaders would.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use backup::catalog::{self, Route, RouteError};
+use backup::moment::{Mark, Moment};
+use backup::name::{Owner, StateName};
+use backup::runner::{Runner, Store};
+use backup::state::{Block, File, State};
+use cold::jobs::publish::{Change, Publish};
+use cold::jobs::upload::Upload;
+use cold::manifest::{Manifest, Retention, Stored};
+use cold::name::{ContentHash, Segment};
+use cold::store::memory::Memory;
+use sealed::{Entry, SegmentSpec, SegmentWriter, Taken};
+
+pub(crate) const SECOND: u64 = 1_000_000_000;
+pub(crate) const HOUR: u64 = 3_600 * SECOND;
+pub(crate) const DAY: u64 = 24 * HOUR;
+
+/// A midnight that is also the start of a 30-day interval.
+pub(crate) const START: u64 = 700 * 30 * DAY;
+
+pub(crate) struct History {
+    pub(crate) runner: Runner<Memory>,
+    pub(crate) store: Store,
+    pub(crate) wall: u64,
+    /// The index of each group's last entry.
+    pub(crate) last: Vec<u64>,
+    manifests: Vec<Manifest>,
+}
+
+impl History {
+    pub(crate) fn new(groups: u64) -> Self {
+        Self::on(Runner::new(Memory::new(), false), groups)
+    }
+
+    pub(crate) fn on(runner: Runner<Memory>, groups: u64) -> Self {
+        Self {
+            store: runner.store(),
+            runner,
+            wall: START,
+            last: vec![0; groups as usize],
+            manifests: (0..groups).map(Manifest::empty).collect(),
+        }
+    }
+
+    pub(crate) fn run<T>(&mut self, procedure: impl AsyncFnOnce(&Store) -> T) -> T {
+        let (mut now, wall) = (self.store.now(), self.wall);
+        self.runner.objects().now = wall / SECOND;
+        self.runner.finish(procedure(&self.store), |until| {
+            now = until.unwrap_or(0).max(now + 1);
+            (now, wall)
+        })
+    }
+
+    pub(crate) fn change(&mut self, group: u64, change: Change) {
+        let job = Publish::new(change, self.manifests[group as usize].clone());
+        self.manifests[group as usize] = self.run(async |store| store.run(job).await).unwrap();
+    }
+
+    /// Stores the group's next entry as a segment.
+    pub(crate) fn log(&mut self, group: u64) -> Segment {
+        self.last[group as usize] += 1;
+        let index = self.last[group as usize];
+        let entry = Entry {
+            index,
+            term: 1,
+            time: self.wall,
+            head: &[],
+            payload: &[],
+            payload_crc: 0,
+        };
+        let mut writer = SegmentWriter::new(SegmentSpec::new(0, group), index).unwrap();
+        let mut file = Vec::new();
+        while writer.append(&entry, 1 << 16, &mut file).unwrap() == Taken::Part {}
+        while !writer.finish(1 << 16, &mut file).unwrap() {}
+        let segment = Segment {
+            group,
+            first: index,
+            last: index,
+            bytes: file.len() as u64,
+            hash: ContentHash::of(&file),
+            copy: 0,
+        };
+        let job = Upload::new(segment, Arc::new(file), self.store.is_encrypted(), None);
+        self.run(async |store| store.run(job).await).unwrap();
+        let retention = Retention::Keep;
+        self.change(group, Change::Put(Stored { segment, retention }));
+        segment
+    }
+
+    /// Stores the blocks of a state at the group's last entry, and returns the state.
+    pub(crate) fn blocks(&mut self, group: u64) -> State {
+        let mut state = State::default();
+        (state.group, state.index, state.time) = (group, self.last[group as usize], self.wall);
+        let mut file = |owner| {
+            let mut file = File::default();
+            let block = self.run(async |store| Block::put(store, group, owner, b"rows").await);
+            (file.bytes, file.blocks) = (4, vec![block.unwrap()]);
+            file
+        };
+        state.snapshot = file(Owner::Snapshot(state.index));
+        state.chapters = vec![file(Owner::Chapter(0))];
+        state
+    }
+
+    pub(crate) fn state(&mut self, group: u64) -> StateName {
+        let state = self.blocks(group);
+        self.run(async |store| state.put(store).await).unwrap();
+        state.name()
+    }
+
+    /// Stores a moment with each group's last entry, and returns its time.
+    pub(crate) fn moment(&mut self) -> u64 {
+        let mut moment = Moment::default();
+        (moment.time, moment.marks) = (self.wall, vec![Mark::default(); self.last.len()]);
+        for (mark, last) in moment.marks.iter_mut().zip(&self.last) {
+            mark.index = *last;
+        }
+        self.run(async |store| moment.put(store).await).unwrap();
+        self.wall
+    }
+
+    /// Lets time pass, and stores an entry of each group and a moment.
+    pub(crate) fn step(&mut self, nanoseconds: u64) -> u64 {
+        self.wall += nanoseconds;
+        for group in 0..self.last.len() {
+            self.log(group as u64);
+        }
+        self.moment()
+    }
+
+    pub(crate) fn route(&mut self, at: Option<u64>) -> Result<Route, RouteError> {
+        self.run(async |store| catalog::route(store, at).await)
+    }
+
+    pub(crate) fn periods(&mut self) -> Vec<(u64, u64)> {
+        let periods = self.run(async |store| catalog::periods(store, &BTreeSet::new()).await);
+        Vec::from_iter(periods.unwrap().iter().map(|one| (one.first, one.last)))
+    }
+
+    /// Returns the names of all objects that begin with this prefix.
+    pub(crate) fn names(&mut self, prefix: &str) -> Vec<String> {
+        let names = self.runner.objects().objects().map(|(name, _)| name);
+        Vec::from_iter(
+            names
+                .filter(|name| name.starts_with(prefix))
+                .map(Into::into),
+        )
+    }
+
+    pub(crate) fn damage(&mut self, name: &str) {
+        let flip = |object: &mut Vec<u8>| *object.iter_mut().nth_back(9).unwrap() ^= 1;
+        self.runner.objects().damage(name, flip);
+    }
+}
