@@ -9,6 +9,7 @@ use zerocopy::{FromBytes, Immutable, KnownLayout, Unaligned};
 
 pub use crate::operations::OPERATIONS;
 use crate::operations::records::*;
+use crate::records::payment::{Numbers, Since};
 use crate::records::transaction::{Framed, Open, Reserves, Resolves, Seen};
 
 /// The type of a parsed body.

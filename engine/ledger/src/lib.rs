@@ -38,7 +38,8 @@ pub use crate::query::audit;
 #[cfg(feature = "mutants")]
 pub use crate::records::mutants;
 pub use crate::records::{
-    account, change, credit_limit, filter, limits, period, selection, status, transaction, transfer,
+    account, change, credit_limit, filter, limits, payment, period, selection, status, transaction,
+    transfer,
 };
 pub use crate::tables::partners;
 

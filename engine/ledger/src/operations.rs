@@ -119,6 +119,7 @@ pub mod records {
     pub use crate::records::credit_limit::{CreditLimit, CreditLimitFilter};
     pub use crate::records::filter::{AccountFilter, QueryFilter, TransferFilter};
     pub use crate::records::limits::{EVENTS_MAX, MOMENTS_MAX, RAISES_MAX};
+    pub use crate::records::payment::PaymentPart;
     pub use crate::records::period::{AccountSums, BalanceAt, Moment, SumsFilter};
     pub use crate::records::status::CreateResult;
     pub use crate::records::transaction::{Answer, OpenTransaction};

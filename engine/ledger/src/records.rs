@@ -11,6 +11,7 @@ pub mod limits;
 pub mod mutants;
 #[cfg(not(feature = "mutants"))]
 pub(crate) mod mutants;
+pub mod payment;
 pub mod period;
 pub(crate) mod row;
 pub mod selection;

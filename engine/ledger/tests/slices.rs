@@ -149,6 +149,7 @@ impl Bank {
             2..5 => {
                 let mut head = Reserve::new_zeroed();
                 (head.number, head.events) = (self.resolve().number, 1.into());
+                head.first_group = (1 << 32).into();
                 let body = [head.as_bytes(), self.plain().as_bytes()].concat();
                 self.apply(op::RESERVE, &body);
             }
@@ -220,6 +221,8 @@ impl Bank {
                 moment.as_bytes().to_vec()
             }),
             op::GET_TRANSACTION_STATES => many(60, |bank| bank.resolve().as_bytes().to_vec()),
+            op::LOOKUP_PAYMENTS => many(60, |bank| bank.resolve().number.as_bytes().to_vec()),
+            op::GET_POSTED_PAYMENTS => ledger::payment::PostedFilter::default().as_bytes().to_vec(),
             op::GET_RESERVED => 1_u64.to_le_bytes().to_vec(),
             op::GET_ACCOUNT_TRANSFERS | op::GET_ACCOUNT_BALANCES => account.as_bytes().to_vec(),
             op::QUERY_ACCOUNTS | op::QUERY_TRANSFERS => find.query.as_bytes().to_vec(),

@@ -82,7 +82,7 @@ impl EventRow {
         let joined = |low: u64, high: u64| u128::from(high) << 64 | u128::from(low);
         row.0.user_data_128 = joined(record.first_group, record.fingerprint).into();
         row.0.amount = joined(record.gate, record.partner).into();
-        row.0.user_data_64 = u64::from(event).into();
+        row.0.user_data_64 = (u64::from(record.groups) << 32 | u64::from(event)).into();
         row.0.user_data_32 = status.into();
         row.0.timeout = record.events.into();
         row
@@ -134,6 +134,7 @@ impl EventRow {
             fingerprint: (self.0.user_data_128.get() >> 64) as u64,
             gate: self.0.amount.get() as u64,
             partner: (self.0.amount.get() >> 64) as u64,
+            groups: (self.0.user_data_64.get() >> 32) as u16,
         })
     }
 

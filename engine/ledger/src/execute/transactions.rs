@@ -67,6 +67,7 @@ impl Transacting<'_> {
             fingerprint: context.fingerprint.get(),
             gate: context.gate.get(),
             partner: context.partner.get(),
+            groups: context.groups.get(),
         };
         if broken.is_none() && context.is_gate.get() == 1 {
             self.books.transactions.undelegated.insert(number);

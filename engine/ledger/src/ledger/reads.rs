@@ -8,7 +8,7 @@ use crate::instruction::{Read, Request};
 use crate::ledger::Ledger;
 use crate::operations::{Body, Operation};
 use crate::query::{
-    accounts, audit, changes, credit_limits, known, periods, transactions, transfers,
+    accounts, audit, changes, credit_limits, known, payments, periods, transactions, transfers,
 };
 use crate::records::mutants::{Mutant, is_planted};
 use crate::tables::cursors::{Cursor, Slice, Table, Ticket, View};
@@ -34,13 +34,17 @@ pub fn query_cost(operation: u8, body: &[u8]) -> QueryCost {
     let results = match (&read, row.body) {
         (Read::GetOpenTransactions(filter), _) => filter.limit.get() as usize,
         (Read::GetTransactionStates(asked), _) => asked.len(),
+        (Read::LookupPayments(numbers), _) => numbers.len(),
         (Read::GetPartnerPayments(()), _) | (_, Body::Framed) => usize::MAX,
         (_, Body::Elements { bytes, .. }) => (body.len() / bytes).max(1),
         (_, Body::Filter { selection, .. }) => selection(body).map_or(0, |one| one.limit as usize),
     };
     let bytes = results.saturating_mul(row.reply_bytes);
     let is_scan = matches!(row.body, Body::Filter { .. })
-        || matches!(read, Read::Audit(()) | Read::GetBalancesAt(_));
+        || matches!(
+            read,
+            Read::Audit(()) | Read::GetBalancesAt(_) | Read::GetPostedPayments(_)
+        );
     QueryCost::new(bytes.min(unknown.reply_bytes_max), is_scan)
 }
 
@@ -61,6 +65,8 @@ impl Ledger {
             Read::GetAccountSums(filter) => periods::account_sums(books, filter),
             Read::GetOpenTransactions(filter) => transactions::open(filter),
             Read::GetTransactionStates(_) => transactions::states(books, self.timestamp),
+            Read::GetPostedPayments(filter) => payments::posted(books, filter),
+            Read::LookupPayments(_) => payments::lookup(books),
             Read::GetCreditLimits(filter) => credit_limits::of_account(books, filter),
             Read::Audit(()) => audit::begin(books, self.timestamp, self.digest()),
             Read::GetLimits(()) => known(books.capacity().as_bytes().to_vec()),

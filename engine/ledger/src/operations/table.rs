@@ -107,6 +107,12 @@ macro_rules! operation_table {
                 /// Returns the newest payments with other regions; see [`crate::partners`].
                 215 GET_PARTNER_PAYMENTS GetPartnerPayments () => (PartnerPayment) {}
                     by [Client Auditor Operator];
+                /// Returns this group's posted parts of payments between regions, newest first; see
+                /// [`crate::payment`].
+                218 GET_POSTED_PAYMENTS GetPostedPayments {Since} => (PaymentPart) {}
+                    by [Client Auditor];
+                /// Returns this group's parts of the payments with the given numbers.
+                219 LOOKUP_PAYMENTS LookupPayments {Numbers} => (PaymentPart) {} by [Client Auditor];
             }
         }
     };

@@ -158,7 +158,7 @@ impl BlockWalk {
 }
 
 /// Appends copies of these rows to `events`.
-fn read(books: &Books, rows: Range<usize>, events: &mut Vec<EventRow>) {
+pub(super) fn read(books: &Books, rows: Range<usize>, events: &mut Vec<EventRow>) {
     let table = books.transfers.rows();
     let border = table.attached().clamp(rows.start, rows.end);
     let chapters = table.chapter_set();

@@ -37,11 +37,12 @@ pub(crate) struct Record {
     pub(crate) first_group: u64,
     /// The number of the transaction's events in this group.
     pub(crate) events: u32,
-    /// The chain's fingerprint, gate and partner from the request's `Context`. They are zero below
-    /// level 5.
+    /// The chain's fingerprint, gate, partner and number of groups from the request's `Context`.
+    /// They are zero below level 5.
     pub(crate) fingerprint: u64,
     pub(crate) gate: u64,
     pub(crate) partner: u64,
+    pub(crate) groups: u16,
 }
 
 impl Record {
@@ -54,5 +55,6 @@ impl Record {
         fingerprint: 0,
         gate: 0,
         partner: 0,
+        groups: 0,
     };
 }

@@ -33,7 +33,7 @@
 //!   ([`DELEGATE`]), and nobody asks the decider to post before that. A decider that is down
 //!   therefore blocks only the transactions that were delegated to it.
 
-use zerocopy::little_endian::{U32, U64, U128};
+use zerocopy::little_endian::{U16, U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::records::limits::EVENTS_MAX;
@@ -76,6 +76,12 @@ pub fn number(cluster: u64, session: u32, request: u32, chain: u16) -> u128 {
 /// Returns the id of one of a transaction's rows. `event` is the index among this group's events.
 pub(crate) const fn id(number: u128, part: Part, event: usize) -> u128 {
     number | (event as u128) << EVENT_SHIFT | (part as u128) << KIND_SHIFT
+}
+
+/// Returns the id of the pending transfer that reserves a group's event with this index.
+#[must_use]
+pub const fn reservation_id(number: u128, event: usize) -> u128 {
+    id(number, Part::Reservation, event)
 }
 
 /// Returns the number of the transaction to which a reservation's id belongs.
@@ -148,7 +154,9 @@ pub struct Context {
     /// The address of one more group of the chain in another region, or 0.
     pub partner: U64,
     /// 1 if this group is the gate and another cluster decides.
-    pub is_gate: U32,
+    pub is_gate: U16,
+    /// The number of groups that have transfers of the chain, or 0 if it stays within one cluster.
+    pub groups: U16,
 }
 
 impl Reserve {

@@ -1,0 +1,117 @@
+//! The reads about payments between regions: the parts posted since a time, and given parts.
+
+use zerocopy::little_endian::U128;
+use zerocopy::{FromBytes, IntoBytes};
+
+use crate::chapter::event_row::{EventRow, RowKind};
+use crate::query::walk::{STEP_ROWS, Walk, read};
+use crate::query::{SEARCH, cursor};
+use crate::records::filter::Period;
+use crate::records::limits::TIMESTAMP_MAX;
+use crate::records::payment::{PaymentPart, PostedFilter};
+use crate::records::row::Record;
+use crate::records::transaction::{State, is_first, number_of, reservation_id};
+use crate::records::transfer::TransferFlags;
+use crate::tables::books::Books;
+use crate::tables::cursors::Cursor;
+
+/// The maximum number of parts in a page.
+const PAGE_PARTS_MAX: usize = 4_096;
+/// The maximum number of rows that are scanned for a page, so that a history with few payments
+/// cannot make a request time out.
+const PAGE_ROWS_MAX: usize = 1 << 18;
+
+/// Begins `get_posted_payments`. It scans backwards, so new payments do not prolong the list.
+pub(crate) fn posted(books: &Books, filter: &PostedFilter) -> Box<dyn Cursor> {
+    let mut rows = books.transfers.range_within(Period {
+        first: filter.since.get().min(TIMESTAMP_MAX),
+        last: TIMESTAMP_MAX,
+    });
+    if let page @ 1.. = filter.page.get() {
+        rows.end = rows.end.min(page as usize);
+    }
+    let lowest = rows.end.saturating_sub(PAGE_ROWS_MAX);
+    let (mut walk, mut events) = (
+        Walk {
+            rows,
+            reversed: true,
+        },
+        Vec::new(),
+    );
+    cursor(move |slice| {
+        while !walk.rows.is_empty() {
+            let parts = slice.reply.len() / size_of::<PaymentPart>();
+            if walk.rows.end <= lowest || parts + STEP_ROWS > PAGE_PARTS_MAX {
+                let end = PaymentPart::end_of_page(walk.rows.end);
+                slice.reply.extend_from_slice(end.as_bytes());
+                break;
+            }
+            events.clear();
+            read(slice.books, walk.step(), &mut events);
+            let mut cost = events.len();
+            for post in events.iter().rev().filter(|row| is_first_post(row)) {
+                let number = number_of(post.fields().pending_id.get());
+                let record = slice.books.record_of(number).unwrap_or_default();
+                // The decider's address includes a cluster only if the chain spans regions.
+                if record.refusal.is_none() && record.first_group >> 32 != 0 {
+                    let timestamp = post.fields().timestamp.get();
+                    let part = part(number, &record, State::Posted as u32, timestamp);
+                    slice.reply.extend_from_slice(part.as_bytes());
+                }
+                cost += SEARCH;
+            }
+            if !(slice.spend)(cost) {
+                return false;
+            }
+        }
+        true
+    })
+}
+
+/// Returns whether a row may be the post of a transaction's first event in this group.
+fn is_first_post(row: &EventRow) -> bool {
+    row.kind() == RowKind::Transfer
+        && row.has(TransferFlags::POST_PENDING_TRANSFER)
+        && is_first(row.fields().pending_id.get())
+}
+
+/// Begins `lookup_payments`, which skips unknown numbers.
+pub(crate) fn lookup(books: &Books) -> Box<dyn Cursor> {
+    let (end, mut done) = (books.transfers.len(), 0);
+    cursor(move |slice| {
+        let books = slice.books;
+        let numbers = <[U128]>::ref_from_bytes(slice.body).unwrap_or_default();
+        for number in numbers.iter().skip(done).map(|number| number.get()) {
+            let answer = books.state_before(number, end, 0);
+            let state = answer.state.get();
+            if state != State::Unknown as u32 {
+                let reservation = (state == State::Reserved as u32)
+                    .then(|| books.transfers.event_of(reservation_id(number, 0)));
+                let timestamp =
+                    (reservation.flatten()).map_or(answer.timestamp, |row| row.fields().timestamp);
+                let record = books.record_of(number).unwrap_or_default();
+                let part = part(number, &record, state, timestamp.get());
+                slice.reply.extend_from_slice(part.as_bytes());
+            }
+            done += 1;
+            if !(slice.spend)(SEARCH) {
+                break;
+            }
+        }
+        done >= numbers.len()
+    })
+}
+
+fn part(number: u128, record: &Record, state: u32, timestamp: u64) -> PaymentPart {
+    let mut part = PaymentPart::default();
+    part.number.set(number);
+    part.decider.set(record.first_group);
+    part.gate.set(record.gate);
+    part.partner.set(record.partner);
+    part.fingerprint.set(record.fingerprint);
+    part.timestamp.set(timestamp);
+    part.state.set(state);
+    part.events.set(record.events);
+    part.groups.set(record.groups.into());
+    part
+}
