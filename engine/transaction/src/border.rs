@@ -10,6 +10,8 @@
 //! - A malicious region can therefore take no more than the limits of the accounts that other
 //!   regions keep for it.
 //! - Transaction numbers can be guessed, so knowing a number grants no rights.
+//! - Nobody may reserve, post or void a transaction of a cluster that has a successor. A surviving
+//!   node of that cluster has the region's certificate, but only numbers of the old cluster.
 //! - A refused request never reaches a group. It gets an answer in the same format as a ledger's.
 
 use ledger::instruction::operation;
@@ -163,11 +165,11 @@ impl Border<'_> {
         (!is_its).then_some(Reason::NotItsAccount(debited))
     }
 
-    /// Returns whether the number or id lies in the range of a region in the map other than the
-    /// sender.
+    /// Returns whether the number or id lies in the range of a cluster in the map other than the
+    /// sender's. A cluster that the sender succeeds counts as another.
     fn is_anothers(&self, from: &Region, number: u128) -> bool {
-        let owner = self.regions.of_cluster(address::owner(number));
-        owner.is_some_and(|owner| owner.cluster != from.cluster)
+        let owner = address::owner(number);
+        owner != from.cluster as u32 && self.regions.answering_for(owner).is_some()
     }
 
     /// Returns the sanitized resolve request. If the sender may not end the transaction, the
@@ -190,11 +192,12 @@ impl Border<'_> {
     }
 }
 
-/// Returns the facts that a region may state about its chain: the fingerprint, and a gate of its
-/// own.
+/// Returns the facts that a region may state about its chain: the fingerprint, the number of
+/// groups, and a gate of its own.
 fn allowed_context(from: &Region, stated: &Context) -> Context {
     let (mut context, gate) = (Context::default(), stated.gate.get());
     context.fingerprint = stated.fingerprint;
+    context.groups = stated.groups;
     if address::cluster(gate) == from.cluster as u32 && address::group(gate) < from.groups {
         context.gate = stated.gate;
     }

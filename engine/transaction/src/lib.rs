@@ -21,6 +21,7 @@
 //! - From level 5 on, a chain may take several attempts ([`carrier::Carrier::with_retries`]). Each
 //!   attempt is a transaction with its own number ([`numbers`]).
 //! - [`history_check::HistoryCheck`] detects that a remote region has lost posted transactions.
+//! - [`reconcile::Reconciler`] settles the transactions that such a loss has left open or partial.
 
 pub mod address;
 pub mod border;
@@ -32,6 +33,7 @@ pub mod history_check;
 pub mod mutants;
 pub mod numbers;
 mod part;
+pub mod reconcile;
 pub mod regions;
 pub mod resolver;
 mod running;

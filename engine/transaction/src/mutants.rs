@@ -42,6 +42,10 @@ pub enum Mutant {
     HolderNotAwaited,
     /// A chain does not fail over when its decision cluster does not respond.
     SilentDeciderKept,
+    /// A reconciliation takes a group's silence to mean that the group has posted nothing.
+    VoidsBeforeAllAnswered,
+    /// A resolver voids a transaction that the successor of its decider does not know to be posted.
+    SuccessorDecides,
 }
 
 #[cfg(feature = "mutants")]

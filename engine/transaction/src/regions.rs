@@ -12,6 +12,9 @@
 //! ledgers = ["4900000..4999999"]         # first..last
 //! peering = ["203.0.113.7:4900"]         # one address for each node, in node order
 //! accounts_of = { us = ["1001"] }        # accounts here that payments from `us` may debit
+//! succeeds = 48                          # the cluster's numbers before it was restored
+//! settlement = { us = ["1002"] }         # further accounts here that record debts with `us`
+//! suspense = ["9"]                       # for each ledger, the account for unmatched transfers
 //!
 //! [[region]]
 //! name = "decisions-north"               # keeps no ledgers, and only records decisions
@@ -33,6 +36,7 @@ use std::collections::BTreeMap;
 
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
+use crate::address;
 use crate::regions::fault::MapError;
 use crate::regions::peering::Peering;
 
@@ -64,6 +68,19 @@ pub struct Region {
     pub decides: bool,
 }
 
+/// The keys of a region that matter after a restore.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Recovery {
+    /// The numbers of the clusters from which the region's cluster was restored.
+    pub succeeds: Vec<u64>,
+    /// The accounts that record debts with another region besides those in `accounts_of`, keyed by
+    /// that region's name. Nodes ignore them.
+    pub settlement: BTreeMap<String, Vec<u128>>,
+    /// The suspense accounts, one for each ledger with settlement accounts. Nodes ignore them.
+    pub suspense: Vec<u128>,
+}
+
 /// The map of all regions.
 #[derive(Clone, Debug, Eq)]
 pub struct Regions {
@@ -81,6 +98,8 @@ pub struct Regions {
     kept: Vec<(u32, u32, usize)>,
     /// The line at which each region begins.
     lines: Vec<usize>,
+    /// The keys for recovery of each region that has any, by the number of its cluster.
+    recovery: BTreeMap<u64, Recovery>,
 }
 
 /// Two maps are equal if their settings and regions are. Line numbers are ignored, so comments and
@@ -89,6 +108,7 @@ impl PartialEq for Regions {
     fn eq(&self, other: &Self) -> bool {
         (self.patience_ns, self.rate, &self.lost, &self.all)
             == (other.patience_ns, other.rate, &other.lost, &other.all)
+            && self.recovery == other.recovery
     }
 }
 
@@ -115,6 +135,7 @@ impl Regions {
             all,
             kept,
             lines,
+            recovery: BTreeMap::new(),
         }
     }
 
@@ -143,6 +164,53 @@ impl Regions {
     pub fn of_cluster(&self, cluster: u32) -> Option<&Region> {
         let mut all = self.all.iter();
         all.find(|region| region.cluster as u32 == cluster)
+    }
+
+    /// Returns the keys of a region that matter after a restore.
+    #[must_use]
+    pub fn recovery(&self, region: &Region) -> &Recovery {
+        static NONE: Recovery = Recovery {
+            succeeds: Vec::new(),
+            settlement: BTreeMap::new(),
+            suspense: Vec::new(),
+        };
+        self.recovery.get(&region.cluster).unwrap_or(&NONE)
+    }
+
+    /// Returns each cluster that has a successor, together with that successor.
+    pub fn successions(&self) -> impl Iterator<Item = (u64, u64)> {
+        let all = self.recovery.iter();
+        all.flat_map(|(new, keys)| keys.succeeds.iter().map(|old| (*old, *new)))
+    }
+
+    /// Returns the region that succeeds the cluster whose number has these lower 32 bits.
+    #[must_use]
+    pub fn successor_of(&self, cluster: u32) -> Option<&Region> {
+        let (_, new) = self.successions().find(|(old, _)| *old as u32 == cluster)?;
+        self.of_cluster(new as u32)
+    }
+
+    /// Returns the region that has or succeeds the cluster whose number has these lower 32 bits.
+    #[must_use]
+    pub fn answering_for(&self, cluster: u32) -> Option<&Region> {
+        self.of_cluster(cluster)
+            .or_else(|| self.successor_of(cluster))
+    }
+
+    /// Returns the address under which a group answers today, or `None` if the map lacks its
+    /// cluster.
+    #[must_use]
+    pub fn current_address(&self, group: u64) -> Option<u64> {
+        let region = self.answering_for(address::cluster(group))?;
+        Some(address::of(region.cluster, address::group(group)))
+    }
+
+    /// Returns a region's line with `succeeds`, or an empty text if it succeeds no cluster.
+    fn succeeds_line(&self, region: &Region) -> String {
+        match &self.recovery(region).succeeds[..] {
+            [] => String::new(),
+            clusters => format!("succeeds = {clusters:?}\n"),
+        }
     }
 
     /// Returns whether `lost` lists the cluster whose number has these lower 32 bits.
@@ -175,50 +243,69 @@ impl Regions {
     pub fn parts(&self) -> impl Iterator<Item = (String, usize, u32)> {
         let part = |what, line, text: String| (what, line, xxh3_64(text.as_bytes()) as u32);
         let regions = (self.all.iter().zip(&self.lines)).map(move |(one, line)| {
-            part(format!("region {}", one.name), *line, format!("{one:?}"))
+            let text = format!("{one:?}{}", self.succeeds_line(one));
+            part(format!("region {}", one.name), *line, text)
         });
         let settings = part("patience, rate or lost".to_owned(), 1, self.settings());
         std::iter::once(settings).chain(regions)
     }
 
-    /// Returns a hash of the map's content, which ignores comments and the order of keys.
+    /// Returns a hash of the map's content, which ignores comments, the order of keys, and the
+    /// keys that nodes do not use.
     #[must_use]
     pub fn digest(&self) -> u64 {
         let mut hash = Xxh3::new();
         // The debug text contains every field, with lengths where needed.
         hash.update(format!("{} {:?}", self.patience_ns, self.all).as_bytes());
         hash.update(self.optional_settings().as_bytes());
+        for (old, new) in self.successions() {
+            hash.update(format!("{new} succeeds {old}\n").as_bytes());
+        }
         hash.digest()
     }
 
     /// Serializes the map as TOML, which `parse` reads back as an equal map.
     #[must_use]
     pub fn to_toml(&self) -> String {
-        let quoted = |texts: Vec<String>| format!("[\"{}\"]", texts.join("\", \""));
         let mut text = self.settings();
         for region in &self.all {
             text += &format!(
                 "\n[[region]]\nname = \"{}\"\ncluster = {}\ngroups = {}\n",
                 region.name, region.cluster, region.groups
             );
-            let peering = region.peering.iter().map(ToString::to_string).collect();
-            text += &format!("peering = {}\n", quoted(peering));
+            text += &format!("peering = {}\n", quoted(&region.peering));
+            text += &self.succeeds_line(region);
             if region.decides {
                 text += "decides = true\n";
                 continue;
             }
             let ledgers = region.ledgers.iter();
-            let ledgers = ledgers.map(|(from, to)| format!("{from}..{to}")).collect();
-            text += &format!("ledgers = {}\n", quoted(ledgers));
-            let accounts = region.accounts_of.iter().map(|(name, accounts)| {
-                let accounts = accounts.iter().map(ToString::to_string).collect();
-                format!("\"{name}\" = {}", quoted(accounts))
-            });
-            let accounts: Vec<String> = accounts.collect();
-            text += &format!("accounts_of = {{ {} }}\n", accounts.join(", "));
+            let ledgers: Vec<_> = ledgers.map(|(from, to)| format!("{from}..{to}")).collect();
+            text += &format!("ledgers = {}\n", quoted(&ledgers));
+            text += &format!("accounts_of = {}\n", by_region(&region.accounts_of));
+            let recovery = self.recovery(region);
+            if !recovery.settlement.is_empty() {
+                text += &format!("settlement = {}\n", by_region(&recovery.settlement));
+            }
+            if !recovery.suspense.is_empty() {
+                text += &format!("suspense = {}\n", quoted(&recovery.suspense));
+            }
         }
         text
     }
+}
+
+/// Writes a list of values as a TOML array of strings.
+fn quoted(values: &[impl ToString]) -> String {
+    let texts: Vec<String> = values.iter().map(ToString::to_string).collect();
+    format!("{texts:?}")
+}
+
+/// Writes the accounts of each region as a TOML table.
+fn by_region(accounts: &BTreeMap<String, Vec<u128>>) -> String {
+    let line = |(name, ids): (&String, &Vec<u128>)| format!("\"{name}\" = {}", quoted(ids));
+    let lines: Vec<String> = accounts.iter().map(line).collect();
+    format!("{{ {} }}", lines.join(", "))
 }
 
 /// Checks that parsing arbitrary bytes does not panic, and that an accepted map survives a round

@@ -12,6 +12,10 @@
 //! From level 5 on, the resolver asks the transaction's gate as well as its decision cluster
 //! ([`Resolver::asking_gates`]). The gate knows about a withdrawal that never reached the decider,
 //! and about a post that the decider has lost in a restore.
+//!
+//! The successor of a restored cluster may have lost a decision to post. The resolver therefore
+//! follows an outcome that the successor has recorded, but never asks it to void, and otherwise
+//! leaves the transaction to [`crate::reconcile`] ([`Resolver::with_map`]).
 
 use std::collections::BTreeMap;
 
@@ -23,13 +27,14 @@ use ledger::transaction::{
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::mutants::{Mutant, is_planted};
+use crate::regions::Regions;
 use crate::{Ask, ELSEWHERE, Garbled, address};
 
 /// Age in nanoseconds after which a reservation counts as abandoned.
 pub const PATIENCE_NS: u64 = 3_000_000_000;
 
 /// The status of an abandoned transaction that is voided.
-const EXPIRED: u32 = CreateTransferStatus::PendingTransferExpired.number();
+pub(crate) const EXPIRED: u32 = CreateTransferStatus::PendingTransferExpired.number();
 
 /// Maximum number of transactions that one round ends.
 const AT_ONCE: u32 = 1_000;
@@ -66,6 +71,8 @@ pub struct Resolver {
     next: u128,
     filter: OpenFilter,
     asks_gates: bool,
+    /// The successor of each cluster that has one.
+    successors: BTreeMap<u32, u64>,
     phase: Phase,
     /// For each request of [`Phase::Decide`]: the number of transactions in it.
     asked: Vec<usize>,
@@ -96,6 +103,7 @@ impl Resolver {
             next: 0,
             filter,
             asks_gates: false,
+            successors: BTreeMap::new(),
             phase: Phase::List,
             asked: Vec::new(),
         };
@@ -108,6 +116,25 @@ impl Resolver {
     pub const fn asking_gates(mut self) -> Self {
         self.asks_gates = true;
         self
+    }
+
+    /// Makes the round send its requests for a cluster to that cluster's successor in this map.
+    #[must_use]
+    pub fn with_map(mut self, map: &Regions) -> Self {
+        let successions = map.successions();
+        self.successors = successions.map(|(old, new)| (old as u32, new)).collect();
+        self
+    }
+
+    /// Returns the group that has replaced this one, if its cluster has a successor.
+    fn successor(&self, group: u64) -> Option<u64> {
+        let cluster = self.successors.get(&address::cluster(group))?;
+        Some(address::of(*cluster, address::group(group)))
+    }
+
+    /// Returns whether this transaction's decider may have lost its decision in a restore.
+    fn is_in_doubt(&self, open: &OpenTransaction) -> bool {
+        self.successor(open.first_group.get()).is_some() && !is_planted(Mutant::SuccessorDecides)
     }
 
     fn list(&self) -> Ask {
@@ -184,6 +211,8 @@ impl Resolver {
                 let at_gates = at_gates.map(|(one, end)| (one.number, (one.first_group, *end)));
                 let at_gates: BTreeMap<_, _> = at_gates.collect();
                 let follows = open.iter().zip(ends).filter_map(|(one, decided)| {
+                    let is_unknown = |end: &Answer| end.state.get() == State::Unknown as u32;
+                    let decided = decided.filter(|end| !(is_unknown(end) && self.is_in_doubt(one)));
                     match at_gates.get(&one.number) {
                         Some((gate, end)) => self.follow_either(one, decided, (gate.get(), *end)),
                         None => follow(one, &decided?),
@@ -218,8 +247,13 @@ impl Resolver {
                     true => self.group,
                     false => some[0].first_group.get(),
                 };
+                let action = if self.is_in_doubt(&some[0]) {
+                    TELL
+                } else {
+                    action
+                };
                 asks.push(Ask::resolving(
-                    group,
+                    self.successor(group).unwrap_or(group),
                     some.iter().map(|one| expire(one, action)),
                 ));
                 self.asked.push(some.len());

@@ -6,6 +6,8 @@ mod judges;
 mod maps;
 mod nonsense;
 mod peering;
+mod reconciling;
+mod restored_bank;
 mod retries;
 mod world;
 

@@ -282,3 +282,36 @@ proptest! {
         check(text.as_bytes());
     }
 }
+
+#[test]
+fn a_successor_answers_for_former_clusters_and_only_that_changes_the_digest() {
+    let with = |keys: &str| GOOD.replace("cluster = 49", &format!("cluster = 49\n{keys}"));
+    let parse = |keys: &str| Regions::parse(with(keys).as_bytes());
+    let digest = |keys: &str| parse(keys).expect("a good map").digest();
+    let accounts = "settlement = { us = [5] }\nsuspense = ['9']";
+    assert_eq!(digest(accounts), digest(""));
+    assert_ne!(digest("succeeds = 48"), digest(""));
+    let keys = format!("succeeds = [47, 48]\n{accounts}");
+    check(with(&keys).as_bytes());
+    let map = parse(&keys).expect("a good map");
+    let current = |cluster: u64| map.current_address(cluster << 32 | 3);
+    assert_eq!(
+        [46, 47, 49].map(current),
+        [None, Some(49 << 32 | 3), Some(49 << 32 | 3)]
+    );
+    for (keys, cause) in [
+        ("succeeds = 49", "line 7: succeeds is 49"),
+        ("succeeds = 9001", "line 7: succeeds is 9001"),
+        ("succeeds = [48, 48]", "line 7: succeeds is 48"),
+        ("succeeds = 0", "line 7: succeeds is 0"),
+        (
+            "settlement = { uk = [5] }",
+            "line 7: settlement is given for region uk",
+        ),
+        ("suspense = 9", "line 7: suspense is 9"),
+    ] {
+        assert_eq!(parse(keys).expect_err(keys).to_string(), cause);
+    }
+    let lost = format!("lost = [48]{}", with("succeeds = 48"));
+    assert!(Regions::parse(lost.as_bytes()).is_err());
+}

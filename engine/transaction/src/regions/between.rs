@@ -1,19 +1,19 @@
 //! Checks the regions against each other: names, clusters, ports and ledgers must be unique.
 
 use crate::regions::fault::{Fault, MapError};
-use crate::regions::read::{Draft, Source};
-use crate::regions::{Region, Regions};
+use crate::regions::read::{Draft, SETTLEMENT, SUCCEEDS, Source};
+use crate::regions::{Recovery, Region, Regions};
 
 impl Source<'_> {
     /// Checks the regions against each other and returns the map.
-    pub(super) fn finish(&self, patience_ns: u64, drafts: Vec<Draft>) -> Result<Regions, MapError> {
+    pub(super) fn finish(&self, patience_ns: u64, drafts: &[Draft]) -> Result<Regions, MapError> {
         let mut all: Vec<Region> = Vec::with_capacity(drafts.len());
         for (place, draft) in drafts.iter().enumerate() {
             let region = self.complete(place, draft)?;
             self.compare(draft, &region, &all)?;
             all.push(region);
         }
-        for draft in &drafts {
+        for draft in drafts {
             for (name, (_, at)) in &draft.accounts_of {
                 if !all.iter().any(|region| region.name == *name) {
                     let name = name.clone();
@@ -23,6 +23,51 @@ impl Source<'_> {
         }
         let lines = drafts.iter().map(|draft| self.line(draft.at..draft.at));
         Ok(Regions::new(patience_ns, all, lines.collect()))
+    }
+
+    /// Checks the regions' keys for recovery against the complete map, and adds them to it.
+    pub(super) fn add_recovery(
+        &self,
+        map: &mut Regions,
+        drafts: Vec<Draft>,
+    ) -> Result<(), MapError> {
+        let wrong = |at, key, value, expected| {
+            self.fail(
+                at,
+                Fault::WrongValue {
+                    key,
+                    value,
+                    expected,
+                },
+            )
+        };
+        for (place, draft) in drafts.into_iter().enumerate() {
+            let mut recovery = Recovery {
+                suspense: draft.suspense,
+                ..Recovery::default()
+            };
+            for (old, at) in draft.succeeds {
+                let is_twice = recovery
+                    .succeeds
+                    .iter()
+                    .any(|one| *one as u32 == old as u32);
+                if is_twice || map.answering_for(old as u32).is_some() || map.has_lost(old as u32) {
+                    return Err(wrong(at, "succeeds", old.to_string(), SUCCEEDS));
+                }
+                recovery.succeeds.push(old);
+            }
+            for (name, (accounts, at)) in draft.settlement {
+                if map.named(&name).is_none() || name == map.all[place].name {
+                    let value = format!("given for region {}", name.escape_debug());
+                    return Err(wrong(at, "settlement", value, SETTLEMENT));
+                }
+                recovery.settlement.insert(name, accounts);
+            }
+            if recovery != Recovery::default() {
+                map.recovery.insert(map.all[place].cluster, recovery);
+            }
+        }
+        Ok(())
     }
 
     fn complete(&self, place: usize, draft: &Draft) -> Result<Region, MapError> {
@@ -43,6 +88,8 @@ impl Source<'_> {
         let keeps = [
             ("ledgers", !draft.ledgers.is_empty()),
             ("accounts_of", !draft.accounts_of.is_empty()),
+            ("settlement", !draft.settlement.is_empty()),
+            ("suspense", !draft.suspense.is_empty()),
         ];
         if let Some((key, _)) = keeps.into_iter().find(|(_, keeps)| *keeps && draft.decides) {
             let region = name;

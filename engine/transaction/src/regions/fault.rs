@@ -3,7 +3,7 @@
 /// The keys of the whole map, and those of one region.
 pub(super) const KEYS: &str = "patience, rate, lost, region";
 pub(super) const KEYS_OF_REGION: &str =
-    "name, cluster, groups, ledgers, peering, accounts_of, decides";
+    "name, cluster, groups, ledgers, peering, accounts_of, decides, succeeds, settlement, suspense";
 
 /// The first error in a map.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

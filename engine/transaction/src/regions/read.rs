@@ -21,6 +21,11 @@ const NAME_BYTES_MAX: usize = 40;
 /// The maximum value of `rate`, which is one transfer per nanosecond.
 const RATE_MAX: u64 = 1_000_000_000;
 const SECOND: u64 = 1_000_000_000;
+/// The valid values of `succeeds` and of `settlement`.
+pub(super) const SUCCEEDS: &str =
+    "49, or [49, 50]: former numbers of this cluster, which the map names nowhere else";
+pub(super) const SETTLEMENT: &str =
+    "{ us = [\"1001\"] }, the accounts that record debts with each other region of the map";
 
 type Value<'i> = Spanned<DeValue<'i>>;
 /// The entries of a list, each with its byte offset in the text.
@@ -42,6 +47,9 @@ pub(super) struct Draft {
     pub(super) peering: Placed<Peering>,
     pub(super) accounts_of: BTreeMap<String, (Vec<u128>, usize)>,
     pub(super) decides: bool,
+    pub(super) succeeds: Placed<u64>,
+    pub(super) settlement: BTreeMap<String, (Vec<u128>, usize)>,
+    pub(super) suspense: Vec<u128>,
 }
 
 pub(super) fn regions(bytes: &[u8]) -> Result<Regions, MapError> {
@@ -90,7 +98,7 @@ pub(super) fn regions(bytes: &[u8]) -> Result<Regions, MapError> {
     if drafts.is_empty() {
         return Err(fail(1, Fault::Empty));
     }
-    let mut map = source.finish(patience_ns, drafts)?;
+    let mut map = source.finish(patience_ns, &drafts)?;
     map.rate = rate;
     for (cluster, at) in lost {
         if let Some(region) = map.of_cluster(cluster as u32) {
@@ -99,6 +107,7 @@ pub(super) fn regions(bytes: &[u8]) -> Result<Regions, MapError> {
         }
         map.lost.push(cluster);
     }
+    source.add_recovery(&mut map, drafts)?;
     Ok(map)
 }
 
@@ -164,7 +173,7 @@ impl Source<'_> {
         };
         let fail = |fault| self.fail(value.span().start, fault);
         let most = match key {
-            "accounts_of" => ACCOUNTS_MAX,
+            "accounts_of" | "settlement" | "suspense" => ACCOUNTS_MAX,
             "region" => REGIONS_MAX,
             _ => ENTRIES_MAX,
         };
@@ -233,7 +242,18 @@ impl Source<'_> {
                 }
                 "ledgers" => draft.ledgers = self.ledgers(value)?,
                 "peering" => draft.peering = self.peering(value)?,
-                "accounts_of" => draft.accounts_of = self.accounts(value)?,
+                "accounts_of" => {
+                    let expected = "{ us = [\"1001\"] }, the accounts that each region may debit";
+                    draft.accounts_of = self.accounts(value, "accounts_of", expected)?;
+                }
+                "settlement" => {
+                    draft.settlement = self.accounts(value, "settlement", SETTLEMENT)?
+                }
+                "suspense" => {
+                    let expected = "[\"9\"], the id of one account for each ledger";
+                    draft.suspense = self.ids(value, "suspense", expected)?;
+                }
+                "succeeds" => draft.succeeds = self.succeeds(value)?,
                 "decides" => match value.get_ref() {
                     DeValue::Boolean(decides) => draft.decides = *decides,
                     _ => return Err(self.wrong(value, "decides", "true")),
@@ -304,28 +324,48 @@ impl Source<'_> {
             .collect()
     }
 
+    fn succeeds(&self, value: &Value<'_>) -> Result<Placed<u64>, MapError> {
+        let items = match value.get_ref().is_array() {
+            true => self.list(value, "succeeds", SUCCEEDS)?,
+            false => std::slice::from_ref(value),
+        };
+        let one = |item: &Value<'_>| {
+            let cluster = self.bounded(item, "succeeds", i64::MAX as u64, SUCCEEDS)?;
+            Ok((cluster, item.span().start))
+        };
+        items.iter().map(one).collect()
+    }
+
+    /// Parses a list of account ids.
+    fn ids(
+        &self,
+        value: &Value<'_>,
+        key: &'static str,
+        expected: &'static str,
+    ) -> Result<Vec<u128>, MapError> {
+        let one = |item: &Value<'_>| {
+            let id = self.number(item).filter(|id| (1..u128::MAX).contains(id));
+            id.ok_or_else(|| self.wrong(item, key, expected))
+        };
+        self.list(value, key, expected)?.iter().map(one).collect()
+    }
+
+    /// Parses a table with a list of account ids for each region's name.
     fn accounts(
         &self,
         value: &Value<'_>,
+        key: &'static str,
+        expected: &'static str,
     ) -> Result<BTreeMap<String, (Vec<u128>, usize)>, MapError> {
-        const EXPECTED: &str = "{ us = [\"1001\"] }, the accounts that each region may debit";
         let DeValue::Table(table) = value.get_ref() else {
-            return Err(self.wrong(value, "accounts_of", EXPECTED));
+            return Err(self.wrong(value, key, expected));
         };
         let mut all = BTreeMap::new();
         for (name, accounts) in table {
             if is_among(KEYS, name.get_ref()) && !accounts.get_ref().is_array() {
                 return Err(self.unknown(name.get_ref(), name.span(), KEYS_OF_REGION));
             }
-            let one = |item: &Value<'_>| {
-                let id = self.number(item).filter(|id| (1..u128::MAX).contains(id));
-                id.ok_or_else(|| self.wrong(item, "accounts_of", EXPECTED))
-            };
-            let accounts = self
-                .list(accounts, "accounts_of", EXPECTED)?
-                .iter()
-                .map(one);
-            let accounts = accounts.collect::<Result<Vec<u128>, _>>()?;
+            let accounts = self.ids(accounts, key, expected)?;
             all.insert(name.get_ref().to_string(), (accounts, name.span().start));
         }
         Ok(all)

@@ -105,6 +105,8 @@ impl Running {
             .set((at == self.gate && self.decider != self.gate).into());
         if self.across.is_some() {
             context.gate.set(self.parts[self.gate].group);
+            let with_events = self.parts.iter().filter(|part| !part.places.is_empty());
+            context.groups.set(with_events.count() as u16);
         }
         // A record can store only one partner. If there are several, the transaction number selects
         // one, so that each partner is recorded by some transactions.

@@ -1,0 +1,274 @@
+//! Books the counter-entries of partial payments, so that the regions' settlement accounts agree.
+//!
+//! A counter-entry moves a posted amount from a settlement account to the ledger's suspense
+//! account. No customer's account changes. Its id follows from the payment's number, the original
+//! transfer and the number of refused attempts, so no run books it twice.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ledger::account::Account;
+use ledger::instruction::operation;
+use ledger::status::{CreateResult, CreateTransferStatus};
+use ledger::transfer::Transfer;
+
+use crate::reconcile::exchange::{ByGroup, Exchange};
+use crate::reconcile::{Case, Entry, Interrupted, Leg, Obstacle};
+use crate::regions::{Region, Regions};
+use crate::{address, numbers};
+
+/// The number of attempts whose ids are looked up before a counter-entry is booked. A dry run
+/// reports an entry that needed more attempts as new.
+const ATTEMPTS_LOOKED_UP: u32 = 8;
+
+/// A counter-entry that a case needs.
+struct Due {
+    case: usize,
+    leg: usize,
+    /// Whether the leg's debit account and its credit account must be cleared.
+    sides: [bool; 2],
+    attempt: u32,
+}
+
+/// The accounts and the connection with which counter-entries are booked.
+pub(super) struct Bookkeeper {
+    map: Regions,
+    exchange: Exchange,
+    is_dry_run: bool,
+    /// The suspense account of each group and ledger.
+    suspense: BTreeMap<(u64, u32), u128>,
+}
+
+impl Bookkeeper {
+    /// Looks the map's suspense accounts up, to learn their ledgers.
+    pub(super) async fn new(
+        map: &Regions,
+        exchange: &Exchange,
+        is_dry_run: bool,
+    ) -> Result<Self, Interrupted> {
+        let asked = map.all.iter().flat_map(|region| {
+            let ids = &map.recovery(region).suspense;
+            (0..region.groups).map(move |group| (address::of(region.cluster, group), ids.clone()))
+        });
+        let found: ByGroup<Account> = exchange
+            .look_up(operation::LOOKUP_ACCOUNTS, asked.collect())
+            .await?;
+        let mut suspense = BTreeMap::new();
+        for (group, accounts) in found {
+            for account in accounts {
+                suspense
+                    .entry((group, account.ledger.get()))
+                    .or_insert(account.id.get());
+            }
+        }
+        Ok(Self {
+            map: map.clone(),
+            exchange: exchange.clone(),
+            is_dry_run,
+            suspense,
+        })
+    }
+
+    fn region_of(&self, leg: &Leg) -> &Region {
+        let region = self.map.of_cluster(address::cluster(leg.group));
+        region.expect("only the map's groups are asked")
+    }
+
+    /// Returns, for a leg's debit account and its credit account, the regions whose debts it records.
+    fn counterparties(&self, leg: &Leg) -> [BTreeSet<&str>; 2] {
+        let region = self.region_of(leg);
+        [
+            leg.transfer.debit_account_id,
+            leg.transfer.credit_account_id,
+        ]
+        .map(|account| {
+            let lists = region
+                .accounts_of
+                .iter()
+                .chain(&self.map.recovery(region).settlement);
+            let lists = lists.filter(|(_, ids)| ids.contains(&account.get()));
+            lists.map(|(name, _)| name.as_str()).collect()
+        })
+    }
+
+    /// Returns, for each leg, whether its debit account and its credit account must be cleared.
+    ///
+    /// A debt between two regions stands if both have certainly kept all their parts. Any other
+    /// debt is cleared wherever it is recorded, which makes both sides agree whichever part is gone.
+    fn sides(&self, legs: &[Leg], lacking: usize) -> Result<Vec<[bool; 2]>, Obstacle> {
+        let counterparties: Vec<_> = legs.iter().map(|leg| self.counterparties(leg)).collect();
+        let mut present: BTreeMap<&str, (&Region, BTreeSet<u64>, bool)> = BTreeMap::new();
+        for (leg, named) in legs.iter().zip(&counterparties) {
+            let region = self.region_of(leg);
+            let (_, groups, settles) =
+                (present.entry(&region.name)).or_insert((region, BTreeSet::new(), false));
+            groups.insert(leg.group);
+            *settles |= named.iter().any(|names| !names.is_empty());
+        }
+        for (region, _, settles) in present.values() {
+            if !settles && self.map.recovery(region).settlement.is_empty() {
+                return Err(Obstacle::NoSettlementAccount(region.name.clone()));
+            }
+        }
+        // An account that several regions share does not prove that one of them took part.
+        let named = counterparties
+            .iter()
+            .flatten()
+            .filter(|names| names.len() == 1);
+        let absent: BTreeSet<_> = named
+            .flatten()
+            .filter(|name| !present.contains_key(*name))
+            .collect();
+        let is_intact = |name: &str| {
+            present.get(name).is_some_and(|(region, groups, _)| {
+                absent.len() >= lacking || groups.len() as u64 == region.groups
+            })
+        };
+        let sides = legs.iter().zip(&counterparties).map(|(leg, named)| {
+            let own = self.region_of(leg).name.as_str();
+            let stands = |other: &&str| is_intact(own) && is_intact(other);
+            named.each_ref().map(|names| !names.iter().all(stands))
+        });
+        Ok(sides.collect())
+    }
+
+    /// Returns the counter-entry of a leg: its reverse, with the suspense account in place of an
+    /// account that stays as it is.
+    fn entry(&self, case: &Case, due: &Due) -> Result<Transfer, Obstacle> {
+        let leg = &case.legs[due.leg];
+        let (original, ledger) = (&leg.transfer, leg.transfer.ledger.get());
+        let account = |is_cleared: bool, id: u128| {
+            let suspense = self.suspense.get(&(leg.group, ledger)).copied();
+            let lacks = || Obstacle::NoSuspenseAccount(self.region_of(leg).name.clone(), ledger);
+            is_cleared.then_some(id).or(suspense).ok_or_else(lacks)
+        };
+        let debit = account(due.sides[1], original.credit_account_id.get())?;
+        let credit = account(due.sides[0], original.debit_account_id.get())?;
+        let id = numbers::counter_entry(case.number, original.id.get(), due.attempt);
+        Ok(Transfer {
+            amount: original.amount,
+            user_data_128: original.id,
+            user_data_64: original.timestamp,
+            ..Transfer::new(id, ledger, original.code.get()).between(debit, credit)
+        })
+    }
+
+    /// Books the counter-entries of partial payments, each of which lacks the given number of parts.
+    pub(super) async fn book(&self, mut cases: Vec<(&mut Case, usize)>) -> Result<(), Interrupted> {
+        let mut dues = Vec::new();
+        for (at, (case, lacking)) in cases.iter_mut().enumerate() {
+            match self.sides(&case.legs, *lacking) {
+                Ok(all) => {
+                    let cleared = all
+                        .into_iter()
+                        .enumerate()
+                        .filter(|(_, sides)| sides.contains(&true));
+                    dues.extend(cleared.map(|(leg, sides)| Due {
+                        case: at,
+                        leg,
+                        sides,
+                        attempt: 0,
+                    }));
+                }
+                Err(obstacle) => case.obstacle = Some(obstacle),
+            }
+        }
+        let mut cases: Vec<&mut Case> = cases.into_iter().map(|(case, _)| case).collect();
+        self.find_earlier(&mut cases, &dues).await?;
+        dues.retain(|due| cases[due.case].legs[due.leg].entry.is_none());
+        while !dues.is_empty() {
+            dues = self.attempt(&mut cases, dues).await?;
+        }
+        Ok(())
+    }
+
+    /// Adds the counter-entries that earlier runs have booked to their legs.
+    async fn find_earlier(&self, cases: &mut [&mut Case], dues: &[Due]) -> Result<(), Interrupted> {
+        let (mut asked, mut places) = (ByGroup::new(), BTreeMap::new());
+        for due in dues {
+            let (number, leg) = (cases[due.case].number, &cases[due.case].legs[due.leg]);
+            for attempt in 0..ATTEMPTS_LOOKED_UP {
+                let id = numbers::counter_entry(number, leg.transfer.id.get(), attempt);
+                asked.entry(leg.group).or_default().push(id);
+                places.insert((leg.group, id), due);
+            }
+        }
+        let found: ByGroup<Transfer> = self
+            .exchange
+            .look_up(operation::LOOKUP_TRANSFERS, asked)
+            .await?;
+        for (group, transfers) in found {
+            for transfer in transfers {
+                let due = places.get(&(group, transfer.id.get()));
+                let due = due.ok_or(Interrupted::Unanswered(group))?;
+                let leg = &mut cases[due.case].legs[due.leg];
+                if (transfer.user_data_128, transfer.amount)
+                    == (leg.transfer.id, leg.transfer.amount)
+                {
+                    leg.entry = Some(Entry {
+                        transfer,
+                        is_new: false,
+                    });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Tries to book these counter-entries, and returns those whose id an earlier refusal used up.
+    async fn attempt(
+        &self,
+        cases: &mut [&mut Case],
+        dues: Vec<Due>,
+    ) -> Result<Vec<Due>, Interrupted> {
+        let (mut entries, mut sent) = (ByGroup::new(), ByGroup::new());
+        for due in dues {
+            let case = &mut *cases[due.case];
+            let group = case.legs[due.leg].group;
+            match self.entry(case, &due) {
+                Ok(transfer) if self.is_dry_run => {
+                    case.legs[due.leg].entry = Some(Entry {
+                        transfer,
+                        is_new: true,
+                    });
+                }
+                Ok(transfer) => {
+                    entries.entry(group).or_default().push(transfer);
+                    sent.entry(group).or_default().push((due, transfer));
+                }
+                Err(obstacle) => case.obstacle = Some(obstacle),
+            }
+        }
+        let results: ByGroup<CreateResult> = self
+            .exchange
+            .each(operation::CREATE_TRANSFERS, &entries)
+            .await?;
+        let mut again = Vec::new();
+        for (group, sent) in sent {
+            let mut statuses = results[&group].iter().map(CreateResult::transfer_status);
+            for (mut due, transfer) in sent {
+                let case = &mut *cases[due.case];
+                let leg = &mut case.legs[due.leg];
+                match statuses
+                    .next()
+                    .flatten()
+                    .ok_or(Interrupted::Unanswered(group))?
+                {
+                    status @ (CreateTransferStatus::Created | CreateTransferStatus::Exists) => {
+                        let is_new = status == CreateTransferStatus::Created;
+                        leg.entry = Some(Entry { transfer, is_new });
+                    }
+                    CreateTransferStatus::IdAlreadyFailed => {
+                        due.attempt += 1;
+                        again.push(due);
+                    }
+                    status => {
+                        let region = self.region_of(leg).name.clone();
+                        case.obstacle =
+                            Some(Obstacle::Refused(region, leg.transfer.id.get(), status));
+                    }
+                }
+            }
+        }
+        Ok(again)
+    }
+}

@@ -1,0 +1,119 @@
+//! The mailbox through which a reconciliation, which is an `async` procedure, reaches the groups.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::task::Poll;
+
+use ledger::limits::EVENTS_MAX;
+use zerocopy::{FromBytes, Immutable, IntoBytes};
+
+use crate::Ask;
+use crate::mutants::{Mutant, is_planted};
+use crate::reconcile::Interrupted;
+
+/// The elements of requests or replies, by the address of their group.
+pub(super) type ByGroup<T> = BTreeMap<u64, Vec<T>>;
+
+/// The requests of the current round, and their answers. Clones share them.
+#[derive(Clone, Default)]
+pub(super) struct Exchange(Rc<RefCell<Round>>);
+
+#[derive(Default)]
+struct Round {
+    asks: Vec<Ask>,
+    answers: Vec<Option<Vec<u8>>>,
+}
+
+impl Exchange {
+    pub(super) fn deliver(&self, answers: Vec<Option<Vec<u8>>>) {
+        self.0.borrow_mut().answers = answers;
+    }
+
+    pub(super) fn take_asks(&self) -> Vec<Ask> {
+        std::mem::take(&mut self.0.borrow_mut().asks)
+    }
+
+    /// Sends one round of requests, and returns one answer or `None` for each.
+    pub(super) async fn round(&self, asks: Vec<Ask>) -> Vec<Option<Vec<u8>>> {
+        let count = asks.len();
+        self.0.borrow_mut().asks = asks;
+        let mut is_answered = count == 0;
+        poll_fn(|_| match std::mem::replace(&mut is_answered, true) {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        })
+        .await;
+        let mut answers = std::mem::take(&mut self.0.borrow_mut().answers);
+        answers.resize(count, None);
+        answers
+    }
+
+    /// Sends one round of requests, and joins the elements of each group's replies.
+    pub(super) async fn all<R: FromBytes + Immutable + Clone>(
+        &self,
+        asks: Vec<Ask>,
+    ) -> Result<ByGroup<R>, Interrupted> {
+        let groups: Vec<u64> = asks.iter().map(|ask| ask.group).collect();
+        let mut replies = ByGroup::new();
+        for (group, answer) in groups.into_iter().zip(self.round(asks).await) {
+            let answer =
+                answer.or_else(|| is_planted(Mutant::VoidsBeforeAllAnswered).then(Vec::new));
+            let elements = answer
+                .as_deref()
+                .and_then(|bytes| <[R]>::ref_from_bytes(bytes).ok());
+            let elements = elements.ok_or(Interrupted::Unanswered(group))?;
+            replies
+                .entry(group)
+                .or_default()
+                .extend_from_slice(elements);
+        }
+        Ok(replies)
+    }
+
+    /// Sends each group its elements, in as many requests as they need.
+    pub(super) async fn each<Q: IntoBytes + Immutable, R: FromBytes + Immutable + Clone>(
+        &self,
+        operation: u8,
+        elements: &ByGroup<Q>,
+    ) -> Result<ByGroup<R>, Interrupted> {
+        let asks = elements.iter().flat_map(|(&group, all)| {
+            all.chunks(EVENTS_MAX / 2).map(move |some| Ask {
+                group,
+                operation,
+                body: some.as_bytes().to_vec(),
+            })
+        });
+        self.all(asks.collect()).await
+    }
+
+    /// Asks each group for the records with these ids or numbers.
+    pub(super) async fn look_up<R: FromBytes + Immutable + Clone>(
+        &self,
+        operation: u8,
+        ids: ByGroup<u128>,
+    ) -> Result<ByGroup<R>, Interrupted> {
+        let convert = |ids: Vec<u128>| ids.into_iter().map(u128::to_le_bytes).collect();
+        let ids = ids.into_iter().map(|(group, ids)| (group, convert(ids)));
+        self.each::<[u8; 16], R>(operation, &ids.collect()).await
+    }
+
+    /// Sends one filter to one group.
+    pub(super) async fn one<R: FromBytes + Immutable + Clone>(
+        &self,
+        group: u64,
+        operation: u8,
+        filter: &[u8],
+    ) -> Result<Vec<R>, Interrupted> {
+        let body = filter.to_vec();
+        let mut replies = self
+            .all(vec![Ask {
+                group,
+                operation,
+                body,
+            }])
+            .await?;
+        Ok(replies.remove(&group).unwrap_or_default())
+    }
+}

@@ -1,0 +1,120 @@
+//! The parts of one payment as all groups have reported them, and the repair that follows from them.
+
+use std::collections::BTreeMap;
+
+use ledger::payment::PaymentPart;
+use ledger::transaction::{Resolve, State};
+
+use crate::address;
+use crate::regions::Regions;
+use crate::resolver::EXPIRED;
+
+/// The parts of one payment, by the current address of their group.
+#[derive(Clone, Default)]
+pub(super) struct Payment(pub(super) BTreeMap<u64, PaymentPart>);
+
+/// Returns whether a group keeps ledgers, as opposed to only recording decisions.
+pub(super) fn keeps_ledgers(map: &Regions, group: u64) -> bool {
+    let region = map.of_cluster(address::cluster(group));
+    region.is_some_and(|region| !region.decides)
+}
+
+/// Returns whether a posted part tells how many others exist, and the map still has their regions.
+pub(super) fn is_comparable(map: &Regions, part: &PaymentPart) -> bool {
+    let is_known = |group: u64| group == 0 || map.current_address(group).is_some();
+    part.groups.get() > 0 && is_known(part.gate.get()) && is_known(part.partner.get())
+}
+
+impl Payment {
+    pub(super) fn parts(&self, state: State) -> impl Iterator<Item = (u64, &PaymentPart)> {
+        let all = self.0.iter().map(|(group, part)| (*group, part));
+        all.filter(move |(_, part)| part.is(state))
+    }
+
+    /// Returns any posted part, which may be the decision of a decision cluster.
+    pub(super) fn post(&self) -> Option<&PaymentPart> {
+        self.parts(State::Posted).next().map(|(_, part)| part)
+    }
+
+    /// Returns the number of parts with transfers that are not posted although another one is.
+    pub(super) fn lacking(&self, map: &Regions) -> usize {
+        let posted = || {
+            self.parts(State::Posted)
+                .filter(|(group, _)| keeps_ledgers(map, *group))
+        };
+        match posted().next() {
+            Some((_, part)) if posted().all(|(_, part)| is_comparable(map, part)) => {
+                (part.groups.get() as usize).saturating_sub(posted().count())
+            }
+            _ => 0,
+        }
+    }
+
+    /// Returns whether the payment has an open part that no coordinator is about to end.
+    pub(super) fn is_abandoned(&self, map: &Regions, now: u64) -> bool {
+        let has_successor = |cluster| map.successor_of(cluster).is_some();
+        self.parts(State::Reserved).any(|(_, part)| {
+            part.timestamp.get() < now.saturating_sub(map.patience_ns)
+                || has_successor(address::owner(part.number.get()))
+                || has_successor(address::cluster(part.decider.get()))
+        })
+    }
+
+    /// Returns the cluster that an open part waits for, if the map lacks it.
+    pub(super) fn unknown_decider(&self, map: &Regions) -> Option<u32> {
+        let mut deciders = self
+            .parts(State::Reserved)
+            .map(|(_, part)| part.decider.get());
+        let unknown = deciders.find(|decider| map.current_address(*decider).is_none());
+        unknown.map(address::cluster)
+    }
+
+    /// Returns the requests that post the open parts.
+    pub(super) fn posts(&self) -> Vec<(u64, Resolve)> {
+        let fingerprint = self.post().map_or(0, |part| part.fingerprint.get());
+        let post = |(group, part): (u64, &PaymentPart)| {
+            let post = Resolve {
+                number: part.number,
+                posts: 1.into(),
+                ..Resolve::default()
+            };
+            (group, post.with_fingerprint(fingerprint))
+        };
+        self.parts(State::Reserved).map(post).collect()
+    }
+
+    /// Returns the next requests that void the open parts. A part is voided only after its decider
+    /// has recorded the void, because a live coordinator may still ask that decider to post.
+    pub(super) fn voids(&self, map: &Regions) -> Vec<(u64, Resolve)> {
+        let next = |(group, part): (u64, &PaymentPart)| {
+            let decider = map.current_address(part.decider.get())?;
+            let is_decided = (self.0.get(&decider)).is_some_and(|at| !at.is(State::Reserved));
+            Some((
+                if is_decided { group } else { decider },
+                void(part.number.get()),
+            ))
+        };
+        self.parts(State::Reserved).filter_map(next).collect()
+    }
+
+    /// Returns the requests that leave a tombstone in those of `groups` that have no part. A late
+    /// coordinator could otherwise restore a lost part after its counter-entry has been booked.
+    pub(super) fn fences(&self, number: u128, groups: &[u64]) -> Vec<(u64, Resolve)> {
+        let unfenced = groups.iter().filter(|group| !self.0.contains_key(group));
+        unfenced.map(|group| (*group, void(number))).collect()
+    }
+
+    /// Changes the state of the open parts in this view only, for a dry run.
+    pub(super) fn assume(&mut self, state: State) {
+        let open = self.0.values_mut().filter(|part| part.is(State::Reserved));
+        open.for_each(|part| part.state.set(state as u32));
+    }
+}
+
+fn void(number: u128) -> Resolve {
+    Resolve {
+        number: number.into(),
+        status: EXPIRED.into(),
+        ..Resolve::default()
+    }
+}

@@ -1,0 +1,383 @@
+//! The procedure of a reconciliation: it finds suspect payments, and repairs them a page at a time.
+//!
+//! The groups answer at different moments, so one round of answers can show a post in one group and
+//! nothing in another although nothing is lost. A part counts as lost only if it is missing in a
+//! round that began after a post was seen, because every group reserves before any group posts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ledger::instruction::operation;
+use ledger::partners::PartnerPayment;
+use ledger::payment::{PaymentPart, PostedFilter};
+use ledger::transaction::{Answer, OpenFilter, OpenTransaction, Resolve, State, reservation_id};
+use ledger::transfer::Transfer;
+use zerocopy::IntoBytes;
+
+use crate::reconcile::booking::Bookkeeper;
+use crate::reconcile::exchange::{ByGroup, Exchange};
+use crate::reconcile::payment::{Payment, is_comparable, keeps_ledgers};
+use crate::reconcile::{Case, Interrupted, Leg, Obstacle, Options, Outcome, Report};
+use crate::regions::Regions;
+use crate::{Ask, address};
+
+/// The maximum number of open transactions in a page.
+const PAGE: u32 = 4_000;
+/// The maximum number of rounds for one payment. Only a group with a full table uses them up.
+const ROUNDS_MAX: usize = 8;
+
+/// A payment that is being repaired.
+#[derive(Default)]
+struct Suspect {
+    payment: Payment,
+    /// True if a post was seen before the current round of answers.
+    was_posted: bool,
+    /// The parts as they were when the payment was found abandoned.
+    abandoned: Option<Payment>,
+}
+
+/// The state of one reconciliation.
+pub(super) struct Run {
+    map: Regions,
+    options: Options,
+    exchange: Exchange,
+    /// The addresses of all groups, and of those that keep ledgers.
+    groups: Vec<u64>,
+    keepers: Vec<u64>,
+    cases: BTreeMap<u128, Case>,
+    report: Report,
+}
+
+impl Run {
+    pub(super) fn new(map: Regions, options: Options, exchange: Exchange) -> Self {
+        let groups = map
+            .all
+            .iter()
+            .flat_map(|region| (0..region.groups).map(|group| address::of(region.cluster, group)));
+        let groups: Vec<u64> = groups.collect();
+        let keepers = groups.iter().filter(|group| keeps_ledgers(&map, **group));
+        Self {
+            keepers: keepers.copied().collect(),
+            groups,
+            map,
+            options,
+            exchange,
+            cases: BTreeMap::new(),
+            report: Report::default(),
+        }
+    }
+
+    pub(super) async fn finish(mut self) -> Result<Report, Interrupted> {
+        let bookkeeper =
+            Bookkeeper::new(&self.map, &self.exchange, self.options.is_dry_run).await?;
+        // The open parts come first, so that a part that a resolver posts meanwhile is in one list
+        // or the other.
+        for group in self.groups.clone() {
+            self.check_open(group, &bookkeeper).await?;
+        }
+        for group in self.keepers.clone() {
+            self.check_posted(group, &bookkeeper).await?;
+        }
+        self.report.cases = std::mem::take(&mut self.cases).into_values().collect();
+        self.report.cases.sort_by_key(|case| case.timestamp);
+        self.dismiss_reports().await?;
+        Ok(self.report)
+    }
+
+    async fn check_open(&mut self, group: u64, bookkeeper: &Bookkeeper) -> Result<(), Interrupted> {
+        let mut filter = OpenFilter {
+            before: u64::MAX.into(),
+            limit: PAGE.into(),
+            ..OpenFilter::default()
+        };
+        loop {
+            let list = operation::GET_OPEN_TRANSACTIONS;
+            let page: Vec<OpenTransaction> =
+                self.exchange.one(group, list, filter.as_bytes()).await?;
+            let across = page
+                .iter()
+                .filter(|one| address::cluster(one.first_group.get()) != 0);
+            self.repair(across.map(|one| one.number.get()).collect(), bookkeeper)
+                .await?;
+            match page.get(PAGE as usize - 1) {
+                Some(last) => filter.from = last.number + 1,
+                None => return Ok(()),
+            }
+        }
+    }
+
+    async fn check_posted(
+        &mut self,
+        group: u64,
+        bookkeeper: &Bookkeeper,
+    ) -> Result<(), Interrupted> {
+        let mut filter = PostedFilter::default();
+        filter.since.set(self.options.since);
+        loop {
+            let list = operation::GET_POSTED_PAYMENTS;
+            let mut page: Vec<PaymentPart> =
+                self.exchange.one(group, list, filter.as_bytes()).await?;
+            let end = page.pop_if(|last| last.number.get() == 0);
+            let listed = page.len();
+            page.retain(|part| is_comparable(&self.map, part));
+            self.report.checked += page.len() as u64;
+            self.report.unchecked += (listed - page.len()) as u64;
+            let suspects = self.suspects(group, &page).await?;
+            self.repair(suspects, bookkeeper).await?;
+            match end {
+                Some(end) => filter.page = end.next_page,
+                None => return Ok(()),
+            }
+        }
+    }
+
+    /// Returns the numbers of a group's posted parts whose payments may be partial. It asks only the
+    /// groups that the parts name, which for most payments are all that have transfers.
+    async fn suspects(&self, group: u64, page: &[PaymentPart]) -> Result<Vec<u128>, Interrupted> {
+        let mut asked = ByGroup::new();
+        for part in page {
+            let named = [part.gate, part.partner].map(|one| self.map.current_address(one.get()));
+            for other in named.into_iter().flatten() {
+                if other != group && self.keepers.contains(&other) {
+                    asked.entry(other).or_default().push(part.number.get());
+                }
+            }
+        }
+        let mut payments = self.look_up(asked).await?;
+        let is_suspect = |part: &&PaymentPart| {
+            let payment = payments.entry(part.number.get()).or_default();
+            payment.0.insert(group, **part);
+            payment.lacking(&self.map) > 0
+        };
+        Ok(page
+            .iter()
+            .filter(is_suspect)
+            .map(|part| part.number.get())
+            .collect())
+    }
+
+    /// Asks each group for its parts of these payments.
+    async fn look_up(&self, asked: ByGroup<u128>) -> Result<BTreeMap<u128, Payment>, Interrupted> {
+        let found: ByGroup<PaymentPart> = self
+            .exchange
+            .look_up(operation::LOOKUP_PAYMENTS, asked)
+            .await?;
+        let mut payments: BTreeMap<u128, Payment> = BTreeMap::new();
+        for (group, parts) in found {
+            for part in parts {
+                payments
+                    .entry(part.number.get())
+                    .or_default()
+                    .0
+                    .insert(group, part);
+            }
+        }
+        Ok(payments)
+    }
+
+    /// Ends the open parts of these payments, books the partial ones, and records the cases.
+    async fn repair(
+        &mut self,
+        mut numbers: Vec<u128>,
+        bookkeeper: &Bookkeeper,
+    ) -> Result<(), Interrupted> {
+        let is_partial = |case: &Case| case.outcome == Outcome::Partial;
+        numbers.retain(|number| !self.cases.get(number).is_some_and(is_partial));
+        let mut suspects: BTreeMap<u128, Suspect> = BTreeMap::new();
+        for _ in 0..ROUNDS_MAX {
+            let asked = self.groups.iter().map(|group| (*group, numbers.clone()));
+            let mut payments = self.look_up(asked.collect()).await?;
+            let mut writes = ByGroup::new();
+            numbers.retain(|number| {
+                let suspect = suspects.entry(*number).or_default();
+                suspect.payment = payments.remove(number).unwrap_or_default();
+                let next = self.next_writes(*number, suspect);
+                for (group, write) in next.iter().flatten() {
+                    writes.entry(*group).or_default().push(*write);
+                }
+                next.is_some()
+            });
+            let _: ByGroup<Answer> = self.exchange.each(operation::RESOLVE, &writes).await?;
+        }
+        let mut cases = Vec::new();
+        for (number, suspect) in &suspects {
+            cases.extend(self.case_of(*number, suspect, numbers.contains(number)));
+        }
+        self.add_legs(&mut cases, &suspects).await?;
+        let partial = cases
+            .iter_mut()
+            .filter(|case| is_partial(case) && case.obstacle.is_none());
+        let partial = partial.map(|case| {
+            let lacking = suspects[&case.number].payment.lacking(&self.map);
+            (case, lacking)
+        });
+        bookkeeper.book(partial.collect()).await?;
+        self.cases
+            .extend(cases.into_iter().map(|case| (case.number, case)));
+        Ok(())
+    }
+
+    /// Returns the writes that a payment needs before it is looked up again, or `None` if its
+    /// state is final or it is left to its coordinator.
+    fn next_writes(&self, number: u128, suspect: &mut Suspect) -> Option<Vec<(u64, Resolve)>> {
+        let (map, payment) = (&self.map, &mut suspect.payment);
+        if suspect.abandoned.is_none() && payment.is_abandoned(map, self.options.now) {
+            suspect.abandoned = Some(payment.clone());
+        }
+        let (writes, state) = if payment.post().is_none() {
+            suspect.abandoned.as_ref()?;
+            (payment.voids(map), State::Void)
+        } else if payment.parts(State::Reserved).next().is_none() && payment.lacking(map) == 0 {
+            return None;
+        } else if !std::mem::replace(&mut suspect.was_posted, true) {
+            return Some(Vec::new());
+        } else if payment.parts(State::Reserved).next().is_some() {
+            (payment.posts(), State::Posted)
+        } else {
+            (payment.fences(number, &self.keepers), State::Posted)
+        };
+        if self.options.is_dry_run && !writes.is_empty() {
+            payment.assume(state);
+            return None;
+        }
+        Some(writes).filter(|writes| !writes.is_empty())
+    }
+
+    /// Returns the case of a payment without its legs, or `None` if it needed no repair.
+    fn case_of(&self, number: u128, suspect: &Suspect, is_stuck: bool) -> Option<Case> {
+        let payment = &suspect.payment;
+        let outcome = match (payment.post(), payment.lacking(&self.map)) {
+            (_, 1..) => Outcome::Partial,
+            (Some(_), 0) => suspect.abandoned.as_ref().map(|_| Outcome::Posted)?,
+            (None, 0) => suspect.abandoned.as_ref().map(|_| Outcome::Voided)?,
+        };
+        let open = suspect
+            .abandoned
+            .iter()
+            .flat_map(|was| was.parts(State::Reserved));
+        let times = open
+            .chain(payment.parts(State::Posted))
+            .map(|(_, part)| part.timestamp.get());
+        let unknown = payment
+            .unknown_decider(&self.map)
+            .map(Obstacle::UnknownDecider);
+        Some(Case {
+            number,
+            timestamp: times.min().unwrap_or(0),
+            outcome,
+            legs: Vec::new(),
+            obstacle: unknown.or(is_stuck.then_some(Obstacle::Full)),
+        })
+    }
+
+    /// Reads the transfers of the cases from their reservations, which have the client's fields.
+    async fn add_legs(
+        &self,
+        cases: &mut [Case],
+        suspects: &BTreeMap<u128, Suspect>,
+    ) -> Result<(), Interrupted> {
+        let (mut asked, mut wanted) = (ByGroup::new(), BTreeMap::new());
+        for (at, case) in cases.iter().enumerate() {
+            let suspect = &suspects[&case.number];
+            let parts = match (case.outcome, &suspect.abandoned) {
+                (Outcome::Voided, Some(was)) => was.parts(State::Reserved),
+                _ => suspect.payment.parts(State::Posted),
+            };
+            for (group, part) in parts.filter(|(group, _)| self.keepers.contains(group)) {
+                for event in 0..part.events.get() as usize {
+                    let id = reservation_id(case.number, event);
+                    asked.entry(group).or_default().push(id);
+                    wanted.insert((group, id), (at, part.timestamp));
+                }
+            }
+        }
+        let found: ByGroup<Transfer> = self
+            .exchange
+            .look_up(operation::LOOKUP_TRANSFERS, asked)
+            .await?;
+        for (group, reservations) in found {
+            for reservation in reservations {
+                let place = wanted.remove(&(group, reservation.id.get()));
+                let (at, timestamp) = place.ok_or(Interrupted::Unanswered(group))?;
+                let transfer = Transfer {
+                    id: reservation.pending_id,
+                    pending_id: 0.into(),
+                    flags: 0.into(),
+                    timestamp,
+                    ..reservation
+                };
+                cases[at].legs.push(Leg {
+                    group,
+                    transfer,
+                    entry: None,
+                });
+            }
+        }
+        wanted
+            .keys()
+            .next()
+            .map_or(Ok(()), |(group, _)| Err(Interrupted::Unanswered(*group)))
+    }
+
+    /// Returns, for each group, the payments that its partners lack. They include those that the
+    /// group's own check has not marked yet.
+    async fn missing_payments(&self) -> Result<ByGroup<PartnerPayment>, Interrupted> {
+        let mut missing = ByGroup::new();
+        for &group in &self.groups {
+            let list = operation::GET_PARTNER_PAYMENTS;
+            let mut recent: Vec<PartnerPayment> = self.exchange.one(group, list, &[]).await?;
+            let partner = |one: &PartnerPayment| {
+                let current = self.map.current_address(one.partner.get());
+                current.filter(|current| self.groups.contains(current))
+            };
+            let mut asked = ByGroup::new();
+            for (partner, one) in recent.iter().filter_map(|one| Some((partner(one)?, one))) {
+                asked.entry(partner).or_default().push(one.number.get());
+            }
+            let payments = self.look_up(asked).await?;
+            recent.retain(|one| {
+                let Some(partner) = partner(one) else {
+                    return false;
+                };
+                let part = payments
+                    .get(&one.number.get())
+                    .and_then(|found| found.0.get(&partner));
+                let is_there =
+                    part.is_some_and(|part| part.is(State::Posted) || part.is(State::Reserved));
+                one.is_missing() || !is_there
+            });
+            missing.insert(group, recent);
+        }
+        Ok(missing)
+    }
+
+    /// Ends the reports `region_went_back` if all is settled.
+    async fn dismiss_reports(&mut self) -> Result<(), Interrupted> {
+        let missing = self.missing_payments().await?;
+        let times = missing.values().flatten().map(|one| one.timestamp.get());
+        self.report.missed = times.min().filter(|oldest| *oldest < self.options.since);
+        if self.options.is_dry_run || !self.report.is_settled() {
+            return Ok(());
+        }
+        let (mut asks, mut partners) = (Vec::new(), BTreeSet::new());
+        for (group, payments) in missing {
+            for one in payments {
+                if partners.insert((group, one.partner.get())) {
+                    let ask = Ask {
+                        group,
+                        operation: operation::MARK_PARTNER_PAYMENTS,
+                        body: one.marked(PartnerPayment::DISMISSED).as_bytes().to_vec(),
+                    };
+                    asks.push((ask, [group, one.partner.get()].map(address::cluster)));
+                }
+            }
+        }
+        let (asks, clusters): (Vec<Ask>, Vec<[u32; 2]>) = asks.into_iter().unzip();
+        let answers = self.exchange.round(asks).await;
+        let refused = clusters
+            .into_iter()
+            .zip(answers)
+            .filter(|(_, answer)| answer.is_none());
+        self.report.undismissed = refused.map(|(clusters, _)| clusters.into()).collect();
+        Ok(())
+    }
+}

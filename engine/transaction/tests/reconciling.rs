@@ -1,0 +1,401 @@
+//! Tests that reconciliation makes the books of regions agree after clusters have lost data.
+
+use ledger::instruction::operation;
+use ledger::status::{CreateResult, CreateTransferStatus as S};
+use ledger::transaction::State;
+use ledger::transfer::{Transfer, TransferFlags};
+use rand_chacha::ChaCha8Rng;
+use rand_core::{RngCore, SeedableRng};
+use transaction::carrier::Carrier;
+use transaction::mutants::{Mutant, plant};
+use transaction::reconcile::{Interrupted, Obstacle, Options, Outcome, Report};
+use transaction::regions::Regions;
+use transaction::{Ask, address};
+use zerocopy::IntoBytes;
+
+use crate::restored_bank::{
+    Bank, CUSTOMER, DECIDER, FEES, OWED_BY, Payment, Place, SUSPENSE, ledger_of,
+};
+use crate::world::transfer;
+
+const SEEDS: u64 = 200;
+const DE: Place = (0, 0);
+const US: Place = (1, 0);
+const IN: Place = (2, 0);
+
+/// A bank with random payments, some of which are in flight.
+struct Traffic {
+    dice: ChaCha8Rng,
+    bank: Bank,
+    payments: Vec<(u128, Payment)>,
+    in_flight: Vec<(usize, Carrier)>,
+}
+
+impl Traffic {
+    fn new(seed: u64) -> Self {
+        let mut dice = ChaCha8Rng::seed_from_u64(seed);
+        let groups = [(); 3].map(|()| 1 + dice.next_u64() % 2);
+        let bank = Bank::new(groups, dice.next_u64() % 2 == 0);
+        Self {
+            dice,
+            bank,
+            payments: Vec::new(),
+            in_flight: Vec::new(),
+        }
+    }
+
+    fn below(&mut self, bound: usize) -> usize {
+        self.dice.next_u64() as usize % bound
+    }
+
+    fn place(&mut self, region: usize) -> Place {
+        (
+            region,
+            self.below(self.bank.map.all[region].groups as usize) as u64,
+        )
+    }
+
+    /// Begins a payment, or advances one by a round.
+    fn step(&mut self) {
+        if self.in_flight.is_empty() || self.below(4) == 0 {
+            let home = self.below(3);
+            let mut regions = vec![(home + 1 + self.below(2)) % 3];
+            (0..self.below(3)).for_each(|_| regions.push(self.below(3)));
+            let others: Vec<Place> = regions.into_iter().map(|at| self.place(at)).collect();
+            let (place, amount) = (self.place(home), 1 + self.below(1_000) as u128);
+            let payment = self.bank.payment(place, &others, amount);
+            let (number, carrier) = self.bank.coordinator(1, &payment);
+            self.payments.push((number, payment));
+            self.in_flight.push((home, carrier));
+        }
+        let at = self.below(self.in_flight.len());
+        let (home, carrier) = &mut self.in_flight[at];
+        if self.bank.advance(*home, carrier) {
+            self.in_flight.swap_remove(at);
+        }
+    }
+
+    /// Runs payments, and then lets a random cluster lose a random part of them. Returns the
+    /// payments that can still become whole, unless a resolver of that cluster may void them.
+    fn lose(&mut self) -> Vec<Payment> {
+        let lost = self.below(self.bank.map.all.len());
+        let first = self.bank.moment(lost);
+        (0..50).for_each(|_| self.step());
+        self.in_flight.clear();
+        let moment = first + self.below(self.bank.moment(lost) - first + 1);
+        let is_renumbered = self.below(3) > 0;
+        self.bank.restore(lost, moment, is_renumbered);
+        let can_be_whole = |(number, payment): &&(u128, Payment)| {
+            let states = self.bank.states(*number);
+            let has = |place| matches!(states.get(place), Some(State::Reserved | State::Posted));
+            states.values().any(|state| *state == State::Posted)
+                && payment.iter().all(|(place, _)| has(place))
+        };
+        let payments = self
+            .payments
+            .iter()
+            .filter(|_| is_renumbered)
+            .filter(can_be_whole);
+        payments.map(|(_, payment)| payment.clone()).collect()
+    }
+
+    /// Runs a reconciliation during which one cluster is down, from the start or from some request on.
+    fn reconcile_in_part(&mut self) {
+        let silent = self.below(self.bank.map.all.len());
+        let silent = self.bank.map.all[silent].cluster as u32;
+        let mut answers = self.below(2) * self.below(30);
+        let answer = |bank: &mut Bank, ask: &Ask| {
+            if address::cluster(ask.group) == silent {
+                answers = answers.checked_sub(1)?;
+            }
+            bank.ask(ask)
+        };
+        if let Err(error) = self
+            .bank
+            .reconcile_with(Options::new(self.bank.now), answer)
+        {
+            assert!(
+                matches!(error, Interrupted::Unanswered(group) if address::cluster(group) == silent)
+            );
+        }
+    }
+}
+
+fn check(holds: bool, claim: &str) -> Result<(), String> {
+    holds
+        .then_some(())
+        .ok_or(format!("it is not true that {claim}"))
+}
+
+/// Loses a cluster twice, reconciles after each loss, and returns the outcomes of all cases.
+fn lose_and_reconcile(seed: u64) -> Result<Vec<Outcome>, String> {
+    let (mut traffic, mut outcomes) = (Traffic::new(seed), Vec::new());
+    for _ in 0..2 {
+        let can_be_whole = traffic.lose();
+        (0..traffic.below(3)).for_each(|_| traffic.bank.resolve());
+        traffic.bank.reports_a_loss();
+        traffic.bank.now += 2 * traffic.bank.map.patience_ns;
+        if traffic.below(2) == 0 {
+            traffic.reconcile_in_part();
+        }
+        let bank = &mut traffic.bank;
+        let (before, mut dry) = (bank.digests(), Options::new(bank.now));
+        dry.is_dry_run = true;
+        let plan = bank.reconcile_with(dry, Bank::ask).expect("all answer");
+        check(bank.digests() == before, "a dry run changes nothing")?;
+        let report = bank.reconcile();
+        check(
+            summary(&plan) == summary(&report),
+            "a dry run foretells the real one",
+        )?;
+        check(report.is_settled() && bank.books_agree(), "the books agree")?;
+        check(!bank.reports_a_loss(), "no loss is reported any more")?;
+        for payment in &can_be_whole {
+            check(
+                bank.posted(payment) == payment.len(),
+                "no post is given up needlessly",
+            )?;
+        }
+        for (number, payment) in &traffic.payments {
+            let is_partial = (1..payment.len()).contains(&bank.posted(payment));
+            let is_listed = (report.cases.iter())
+                .any(|case| case.number == *number && case.outcome == Outcome::Partial);
+            check(
+                is_partial == is_listed,
+                "exactly the partial payments are listed",
+            )?;
+            let is_open = bank
+                .states(*number)
+                .values()
+                .any(|state| *state == State::Reserved);
+            check(!is_open, "nothing stays open")?;
+        }
+        let settled = bank.digests();
+        check(
+            bank.reconcile().is_settled() && bank.digests() == settled,
+            "a repetition writes nothing",
+        )?;
+        outcomes.extend(report.cases.iter().map(|case| case.outcome));
+    }
+    Ok(outcomes)
+}
+
+/// Returns the number of each case with the id and the amount of each counter-entry.
+fn summary(report: &Report) -> std::collections::BTreeMap<u128, Vec<(u128, u128)>> {
+    let cases = report.cases.iter().map(|case| {
+        let entries = case.legs.iter().filter_map(|leg| Some(leg.entry?.transfer));
+        (
+            case.number,
+            entries
+                .map(|one| (one.id.get(), one.amount.get()))
+                .collect(),
+        )
+    });
+    cases.collect()
+}
+
+#[test]
+fn after_any_loss_every_payment_is_whole_absent_or_listed_and_the_books_agree() {
+    let run =
+        |seed| lose_and_reconcile(seed).unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}"));
+    let outcomes: Vec<Outcome> = (0..SEEDS).flat_map(run).collect();
+    for outcome in [Outcome::Posted, Outcome::Voided, Outcome::Partial] {
+        let count = outcomes.iter().filter(|one| **one == outcome).count();
+        assert!(count > 20, "{count} cases of {outcome:?}");
+    }
+}
+
+#[test]
+fn voids_without_knowledge_of_all_posts_are_caught() {
+    for fault in [Mutant::VoidsBeforeAllAnswered, Mutant::SuccessorDecides] {
+        plant(Some(fault));
+        let needless = |wrong: String| wrong.contains("needlessly");
+        let is_caught = (0..SEEDS).any(|seed| lose_and_reconcile(seed).is_err_and(needless));
+        plant(None);
+        assert!(is_caught, "{fault:?} is not noticed");
+    }
+}
+
+#[test]
+fn payments_in_flight_and_the_edge_of_the_period_raise_no_alarm() {
+    for seed in 0..SEEDS / 4 {
+        let mut traffic = Traffic::new(seed);
+        (0..30).for_each(|_| traffic.step());
+        let mut options = Options::new(traffic.bank.now);
+        options.since = traffic.bank.now - 20_000_000;
+        let reconciler = transaction::reconcile::Reconciler::new(&traffic.bank.map, options);
+        let mut answer = |ask: &Ask| {
+            (0..traffic.below(4)).for_each(|_| traffic.step());
+            traffic.bank.ask(ask)
+        };
+        let report = reconciler
+            .run(|asks| asks.iter().map(&mut answer).collect())
+            .expect("all answer");
+        assert!(
+            report.cases.is_empty() && report.is_settled(),
+            "seed {seed}: {report:?}"
+        );
+        for (home, mut carrier) in traffic.in_flight {
+            while !traffic.bank.advance(home, &mut carrier) {}
+        }
+        for (_, payment) in &traffic.payments {
+            assert_eq!(traffic.bank.posted(payment), payment.len(), "seed {seed}");
+        }
+    }
+}
+
+/// Returns a bank in which `lost` has lost a payment of 7 from `DE` to these places.
+fn with_lost_payment(lost: Place, payees: &[Place], is_renumbered: bool) -> (Bank, Payment) {
+    let mut bank = Bank::new([1; 3], false);
+    let (moment, payment) = (bank.moment(lost.0), bank.payment(DE, payees, 7));
+    assert!(
+        bank.pay(1, &payment)
+            .iter()
+            .all(|status| *status == S::Created)
+    );
+    bank.restore(lost.0, moment, is_renumbered);
+    (bank, payment)
+}
+
+#[test]
+fn a_chain_over_three_regions_keeps_the_debt_between_the_two_that_lost_nothing() {
+    let (mut bank, payment) = with_lost_payment(IN, &[US, IN], true);
+    assert!(bank.reports_a_loss() || !bank.books_agree());
+    let report = bank.reconcile();
+    let entries: Vec<_> = report.cases[0]
+        .legs
+        .iter()
+        .filter_map(|leg| leg.entry)
+        .collect();
+    assert_eq!(entries.len(), 1, "{report:?}");
+    assert_eq!(entries[0].transfer.user_data_128, payment[2].1.id);
+    let balances = [(0, CUSTOMER), (0, SUSPENSE), (1, CUSTOMER), (1, OWED_BY)];
+    assert_eq!(
+        balances.map(|(at, kind)| bank.balance(at, kind)),
+        [-14, 7, 7, -7]
+    );
+}
+
+#[test]
+fn a_client_that_repeats_a_lost_payment_pays_nobody_twice() {
+    for (lost, is_renumbered) in [(DE, true), (US, true), (DE, false), (US, false)] {
+        let (mut bank, payment) = with_lost_payment(lost, &[US], is_renumbered);
+        assert!(bank.reports_a_loss());
+        assert!(bank.pay(2, &payment).contains(&S::Exists));
+        assert_eq!(bank.reconcile().cases.len(), 1);
+        assert!(bank.pay(3, &payment).contains(&S::Exists));
+        // The first client's request has the number of the lost transaction.
+        bank.pay(1, &payment);
+        bank.resolve();
+        assert_eq!(bank.posted(&payment), 1);
+        assert!(bank.books_agree());
+    }
+}
+
+#[test]
+fn a_counter_entry_that_is_refused_is_booked_once_by_a_later_run() {
+    let (mut bank, payment) = with_lost_payment(DE, &[US], true);
+    let create = |bank: &mut Bank, event: Transfer| {
+        let results: Vec<CreateResult> =
+            bank.send(US, operation::CREATE_TRANSFERS, event.as_bytes());
+        assert!(results[0].is_created(), "{results:?}");
+    };
+    let flags = TransferFlags::PENDING.with(TransferFlags::CLOSING_DEBIT);
+    create(
+        &mut bank,
+        transfer(900, (SUSPENSE, FEES), 0, ledger_of(US)).with_flags(flags),
+    );
+    let refusal = Obstacle::Refused(
+        "r1".to_owned(),
+        payment[1].1.id.get(),
+        S::DebitAccountAlreadyClosed,
+    );
+    for _ in 0..20 {
+        let report = bank.reconcile();
+        assert_eq!(report.cases[0].obstacle.as_ref(), Some(&refusal));
+        assert!(!report.is_settled() && bank.reports_a_loss());
+    }
+    create(&mut bank, Transfer::new(901, 0, 0).voiding(900));
+    for is_new in [true, false] {
+        let entry = bank.reconcile().cases[0].legs[0]
+            .entry
+            .expect("it is booked");
+        assert_eq!((entry.is_new, bank.balance(US.0, SUSPENSE)), (is_new, -7));
+    }
+}
+
+#[test]
+fn missing_accounts_and_a_short_period_leave_the_loss_reported() {
+    let (mut bank, _) = with_lost_payment(US, &[US], false);
+    let complete = bank.map.to_toml();
+    for (key, obstacle) in [
+        ("settlement", Obstacle::NoSettlementAccount("r0".to_owned())),
+        (
+            "suspense",
+            Obstacle::NoSuspenseAccount("r0".to_owned(), 1000),
+        ),
+    ] {
+        bank.map = Regions::parse(complete.replace(key, "#").as_bytes()).expect("a good map");
+        assert_eq!(bank.reconcile().cases[0].obstacle, Some(obstacle));
+    }
+    bank.map = Regions::parse(complete.as_bytes()).expect("a good map");
+    let mut options = Options::new(bank.now);
+    options.since = bank.now;
+    let report = bank.reconcile_with(options, Bank::ask).expect("all answer");
+    assert!(report.missed.is_some() && !report.is_settled() && bank.reports_a_loss());
+    assert!(bank.reconcile().is_settled() && !bank.reports_a_loss());
+}
+
+#[test]
+fn a_survivor_of_the_old_cluster_can_neither_pay_nor_decide_and_the_successor_pays_at_once() {
+    for has_decider in [false, true] {
+        let mut bank = Bank::new([1; 3], has_decider);
+        let [begun, new] = [5, 6].map(|amount| bank.payment(DE, &[US], amount));
+        let [(number, mut first), (_, mut second)] =
+            [&begun, &new].map(|one| bank.coordinator(1, one));
+        // The survivor keeps the old ledger, and each coordinator has reserved there.
+        let mut survivor = Bank::new([1; 3], has_decider);
+        for _ in 0..2 {
+            let asks = first.asks();
+            let answer = |ask: &Ask| (survivor.ask_from(0, ask), bank.ask_from(0, ask)).1;
+            first
+                .answered(&Vec::from_iter(asks.iter().map(answer)))
+                .expect("valid answers");
+        }
+        bank.restore(DE.0, bank.moment(DE.0), true);
+        let (before, old) = (bank.states(number), survivor.address(DE));
+        for carrier in [&mut first, &mut second] {
+            for _ in 0..10 {
+                let mut answer = |ask: &Ask| match ask.group == old {
+                    true => survivor.ask_from(0, ask),
+                    false => bank.ask_from(0, ask),
+                };
+                let answers = Vec::from_iter(carrier.asks().iter().map(&mut answer));
+                carrier.news().iter().for_each(|ask| drop(answer(ask)));
+                carrier.answered(&answers).expect("valid answers");
+            }
+        }
+        assert_eq!(before.get(&(DECIDER, 0)).is_some(), has_decider);
+        assert_eq!((bank.states(number), bank.posted(&new)), (before, 0));
+        assert_eq!(bank.pay(1, &new), [S::Created; 2]);
+    }
+}
+
+#[test]
+fn a_period_of_many_pages_is_checked_completely() {
+    let mut bank = Bank::new([1; 3], false);
+    let mut moment = 0;
+    for paid in 0..4_500 {
+        let payment = bank.payment(DE, &[US], 1);
+        bank.pay(1, &payment);
+        moment = if paid == 199 {
+            bank.moment(US.0)
+        } else {
+            moment
+        };
+    }
+    assert_eq!(bank.reconcile().checked, 9_000);
+    bank.restore(US.0, moment, true);
+    assert_eq!(bank.reconcile().cases.len(), 4_300);
+    assert!(bank.books_agree());
+}

@@ -1,0 +1,435 @@
+//! A bank of three regions in memory, whose clusters can lose the end of their history.
+
+use std::collections::BTreeMap;
+
+use ledger::account::Account;
+use ledger::instruction::operation;
+use ledger::ledger::Ledger;
+use ledger::limits::{Limits, SAFE_RETRIES_LEVEL};
+use ledger::payment::PaymentPart;
+use ledger::status::CreateTransferStatus;
+use ledger::transaction::State;
+use ledger::transfer::{Transfer, TransferFlags};
+use raft::ids::Index;
+use raft::state_machine::{Command, StateMachine};
+use transaction::border::{Border, passed, reply};
+use transaction::carrier::{Across, Carrier, Chain};
+use transaction::history_check::HistoryCheck;
+use transaction::reconcile::{Interrupted, Options, Reconciler, Report};
+use transaction::regions::Regions;
+use transaction::resolver::{Home, Resolver};
+use transaction::{Ask, address, decisions, numbers};
+use zerocopy::{FromBytes, Immutable, IntoBytes};
+
+use crate::world::transfer;
+
+/// The index of the decision cluster. The regions have the indexes below it.
+pub(crate) const DECIDER: usize = 3;
+/// The accounts of each ledger. `OWED_TO` and `OWED_BY` are followed by one for each region.
+pub(crate) const CUSTOMER: u128 = 1;
+pub(crate) const FEES: u128 = 2;
+pub(crate) const SUSPENSE: u128 = 9;
+pub(crate) const OWED_TO: u128 = 10;
+pub(crate) const OWED_BY: u128 = 20;
+const LIMITS: Limits = Limits {
+    accounts_max: 100,
+    transfers_max: 100_000,
+    pendings_max: 20_000,
+    chapter_rows: 0,
+    unshelved_max: 100_000,
+};
+
+/// A region's index and one of its groups.
+pub(crate) type Place = (usize, u64);
+
+/// Returns the id of one of a group's accounts.
+pub(crate) fn account((_, group): Place, kind: u128) -> u128 {
+    100 * u128::from(group) + kind
+}
+
+pub(crate) fn ledger_of((region, group): Place) -> u32 {
+    1000 * (region as u32 + 1) + group as u32
+}
+
+struct Cluster {
+    /// The cluster's numbers, of which the last is its current one.
+    numbers: Vec<u64>,
+    groups: Vec<Ledger>,
+    /// The requests of all groups with their times. Every prefix is a consistent cut.
+    log: Vec<(u64, Ask)>,
+}
+
+/// A client's chain, with the place of each transfer. The first is in the client's region.
+pub(crate) type Payment = Vec<(Place, Transfer)>;
+
+pub(crate) struct Bank {
+    clusters: Vec<Cluster>,
+    pub(crate) map: Regions,
+    pub(crate) now: u64,
+    ids: u128,
+}
+
+fn empty_ledger() -> Ledger {
+    let mut ledger = Ledger::new(LIMITS).expect("sound limits");
+    ledger.raise(SAFE_RETRIES_LEVEL);
+    ledger
+}
+
+fn map_of(clusters: &[Cluster]) -> Regions {
+    let mut text = String::new();
+    for (at, cluster) in clusters.iter().enumerate() {
+        let (number, former) = cluster.numbers.split_last().expect("it has one");
+        let groups = cluster.groups.len() as u64;
+        text += &format!("[[region]]\nname = 'r{at}'\ncluster = {number}\nsucceeds = {former:?}\n");
+        text += &format!("groups = {groups}\npeering = ['127.0.0.1:{number}']\n");
+        if at == DECIDER {
+            text += "decides = true\n";
+            continue;
+        }
+        let ids = |kind| Vec::from_iter((0..groups).map(|group| account((at, group), kind)));
+        let table = |kind: u128| {
+            let others = (0..DECIDER).filter(|other| *other != at);
+            let lists = others.map(|other| format!("r{other} = {:?}", ids(kind + other as u128)));
+            Vec::from_iter(lists).join(", ")
+        };
+        text += &format!(
+            "ledgers = ['{0}000..{0}999']\nsuspense = {1:?}\n",
+            at + 1,
+            ids(SUSPENSE)
+        );
+        text += &format!(
+            "accounts_of = {{ {} }}\nsettlement = {{ {} }}\n",
+            table(OWED_BY),
+            table(OWED_TO)
+        );
+    }
+    transaction::regions::check(text.as_bytes());
+    Regions::parse(text.as_bytes()).expect("a good map")
+}
+
+impl Bank {
+    /// Founds three regions with these numbers of groups, and optionally a decision cluster.
+    pub(crate) fn new(groups: [u64; 3], has_decider: bool) -> Self {
+        let sizes = groups.into_iter().chain(has_decider.then_some(1));
+        let clusters = sizes.zip(1..).map(|(groups, number)| Cluster {
+            numbers: vec![number],
+            groups: (0..groups).map(|_| empty_ledger()).collect(),
+            log: Vec::new(),
+        });
+        let clusters: Vec<Cluster> = clusters.collect();
+        let mut bank = Self {
+            map: map_of(&clusters),
+            clusters,
+            now: 1_000_000_000_000,
+            ids: 0,
+        };
+        for place in bank.places().into_iter().filter(|place| place.0 != DECIDER) {
+            let debts = (0..3).flat_map(|other| [OWED_TO + other, OWED_BY + other]);
+            let kinds = debts.chain([CUSTOMER, FEES, SUSPENSE]);
+            let accounts =
+                kinds.map(|kind| Account::new(account(place, kind), ledger_of(place), 1));
+            bank.send::<u8>(
+                place,
+                operation::CREATE_ACCOUNTS,
+                Vec::from_iter(accounts).as_bytes(),
+            );
+        }
+        bank.found_decider();
+        bank
+    }
+
+    fn found_decider(&mut self) {
+        if self.clusters.len() > DECIDER {
+            let accounts = decisions::accounts(&self.map);
+            self.send::<u8>(
+                (DECIDER, 0),
+                operation::CREATE_ACCOUNTS,
+                accounts.as_bytes(),
+            );
+        }
+    }
+
+    pub(crate) fn places(&self) -> Vec<Place> {
+        let all = self.map.all.iter().enumerate();
+        all.flat_map(|(at, region)| (0..region.groups).map(move |group| (at, group)))
+            .collect()
+    }
+
+    pub(crate) fn address(&self, (region, group): Place) -> u64 {
+        address::of(self.map.all[region].cluster, group)
+    }
+
+    /// Returns the length of a cluster's history, to which it can be restored.
+    pub(crate) fn moment(&self, at: usize) -> usize {
+        self.clusters[at].log.len()
+    }
+
+    /// Restores a cluster to a moment, under a new number or under its own.
+    pub(crate) fn restore(&mut self, at: usize, moment: usize, is_renumbered: bool) {
+        let cluster = &mut self.clusters[at];
+        cluster.groups.fill_with(empty_ledger);
+        let log = std::mem::take(&mut cluster.log);
+        for (time, ask) in log.into_iter().take(moment) {
+            cluster.apply(time, ask);
+        }
+        if is_renumbered {
+            cluster
+                .numbers
+                .push(cluster.numbers[cluster.numbers.len() - 1] + 10);
+            self.map = map_of(&self.clusters);
+        }
+        self.found_decider();
+    }
+
+    /// Delivers a client's request. A cluster that no longer runs gives no answer.
+    pub(crate) fn ask(&mut self, ask: &Ask) -> Option<Vec<u8>> {
+        self.now += 1_000_000;
+        let is_it =
+            |one: &&mut Cluster| one.numbers.last() == Some(&address::cluster(ask.group).into());
+        Some(
+            self.clusters
+                .iter_mut()
+                .find(is_it)?
+                .apply(self.now, ask.clone()),
+        )
+    }
+
+    pub(crate) fn send<R: FromBytes + Immutable + Clone>(
+        &mut self,
+        place: Place,
+        operation: u8,
+        body: &[u8],
+    ) -> Vec<R> {
+        let (group, body) = (self.address(place), body.to_vec());
+        let answer = self
+            .ask(&Ask {
+                group,
+                operation,
+                body,
+            })
+            .expect("it runs");
+        <[R]>::ref_from_bytes(&answer).expect("a list").to_vec()
+    }
+
+    /// Delivers a request of a node with the certificate of the region `from`.
+    pub(crate) fn ask_from(&mut self, from: usize, ask: &Ask) -> Vec<u8> {
+        let map = self.map.clone();
+        let Some(own) = map.of_cluster(address::cluster(ask.group)) else {
+            return Vec::new();
+        };
+        if own.name == map.all[from].name {
+            return self.ask(ask).expect("it runs");
+        }
+        let border = Border { regions: &map, own };
+        let verdicts = border.judge(
+            &map.all[from],
+            address::group(ask.group),
+            ask.operation,
+            &ask.body,
+        );
+        let verdicts = verdicts.expect("a valid request");
+        let body = passed(&verdicts);
+        let answers = self.ask(&Ask { body, ..*ask }).expect("it runs");
+        reply(&verdicts, &mut &answers[..], own.decides)
+    }
+
+    /// Returns a chain in which a customer pays one customer at each of the other places, or a fee
+    /// if that place is in the customer's own region.
+    pub(crate) fn payment(&mut self, home: Place, others: &[Place], amount: u128) -> Payment {
+        let mut legs = Vec::new();
+        for &other in others {
+            if other.0 == home.0 {
+                legs.push((other, CUSTOMER, FEES));
+            } else {
+                legs.push((home, CUSTOMER, OWED_TO + other.0 as u128));
+                legs.push((other, OWED_BY + home.0 as u128, CUSTOMER));
+            }
+        }
+        let last = self.ids + legs.len() as u128;
+        let event = |(place, debit, credit): (Place, u128, u128)| {
+            self.ids += 1;
+            let sides = (account(place, debit), account(place, credit));
+            let mut event = transfer(self.ids, sides, amount, ledger_of(place));
+            event.flags.set(if self.ids == last {
+                0
+            } else {
+                TransferFlags::LINKED.0
+            });
+            (place, event)
+        };
+        legs.into_iter().map(event).collect()
+    }
+
+    /// Returns the transaction number and the coordinator of a client's payment.
+    pub(crate) fn coordinator(&self, client: u128, payment: &Payment) -> (u128, Carrier) {
+        let home = self.map.all[payment[0].0.0].cluster;
+        let number = numbers::first(home, client, 1, 0, payment.iter().map(|one| &one.1));
+        let decider = (self.clusters.len() > DECIDER).then(|| self.address((DECIDER, 0)));
+        let chain = Chain {
+            number,
+            events: payment
+                .iter()
+                .map(|(place, event)| (self.address(*place), *event))
+                .collect(),
+            across: Some(Across {
+                home: home as u32,
+                decider,
+            }),
+        };
+        (
+            number,
+            Carrier::new(vec![chain], 0).with_retries(decider.as_slice()),
+        )
+    }
+
+    /// Runs one round of a coordinator, or sends its news if it has ended. Returns true after the news.
+    pub(crate) fn advance(&mut self, home: usize, carrier: &mut Carrier) -> bool {
+        let asks = carrier.asks();
+        if asks.is_empty() {
+            carrier
+                .news()
+                .iter()
+                .for_each(|ask| drop(self.ask_from(home, ask)));
+            return true;
+        }
+        let answers: Vec<Vec<u8>> = asks.iter().map(|ask| self.ask_from(home, ask)).collect();
+        carrier.answered(&answers).expect("valid answers");
+        false
+    }
+
+    /// Carries a payment out, and returns the status of each transfer.
+    pub(crate) fn pay(&mut self, client: u128, payment: &Payment) -> Vec<CreateTransferStatus> {
+        let (_, mut carrier) = self.coordinator(client, payment);
+        assert!(
+            (0..50).any(|_| self.advance(payment[0].0.0, &mut carrier)),
+            "it ends"
+        );
+        let results = carrier.results().remove(0);
+        results
+            .iter()
+            .filter_map(|one| one.transfer_status())
+            .collect()
+    }
+
+    /// Lets all open payments grow old, and runs one round of every group's resolver.
+    pub(crate) fn resolve(&mut self) {
+        self.now += 2 * self.map.patience_ns;
+        for place in self.places() {
+            let home = Home {
+                cluster: self.map.all[place.0].cluster as u32,
+                patience_ns: self.map.patience_ns,
+            };
+            let (resolver, first) =
+                Resolver::begin_at(self.address(place), self.now, Some(home), 0);
+            let (mut resolver, mut asks) =
+                (resolver.asking_gates().with_map(&self.map), vec![first]);
+            while !asks.is_empty() {
+                let answers: Vec<Vec<u8>> =
+                    asks.iter().map(|ask| self.ask_from(place.0, ask)).collect();
+                asks = resolver.answered(&answers).expect("valid answers");
+            }
+        }
+    }
+
+    /// Runs every group's check of its partners, and returns whether any reports `region_went_back`.
+    pub(crate) fn reports_a_loss(&mut self) -> bool {
+        let mut is_reported = false;
+        for place in self.places() {
+            let payments = self.send(place, operation::GET_PARTNER_PAYMENTS, &[]);
+            let mut check =
+                HistoryCheck::new(self.map.all[place.0].cluster as u32, self.address(place));
+            for inquiry in check.inquiries(&payments, &self.map) {
+                let answer = self.ask_from(place.0, &inquiry.ask);
+                if let Some(mark) = check.answered(&inquiry, &answer) {
+                    is_reported |= self.ask(&mark).is_some();
+                }
+            }
+            is_reported |= payments
+                .iter()
+                .any(ledger::partners::PartnerPayment::is_missing);
+        }
+        is_reported
+    }
+
+    /// Reconciles the bank. `answer` delivers each request.
+    pub(crate) fn reconcile_with(
+        &mut self,
+        options: Options,
+        mut answer: impl FnMut(&mut Self, &Ask) -> Option<Vec<u8>>,
+    ) -> Result<Report, Interrupted> {
+        Reconciler::new(&self.map, options)
+            .run(|asks| asks.iter().map(|ask| answer(self, ask)).collect())
+    }
+
+    pub(crate) fn reconcile(&mut self) -> Report {
+        self.reconcile_with(Options::new(self.now), Self::ask)
+            .expect("all answer")
+    }
+
+    /// Returns the state of a transaction in each group that knows it.
+    pub(crate) fn states(&mut self, number: u128) -> BTreeMap<Place, State> {
+        let places = self.places();
+        let state = |place| {
+            let parts: Vec<PaymentPart> =
+                self.send(place, operation::LOOKUP_PAYMENTS, &number.to_le_bytes());
+            Some((place, State::from_number(parts.first()?.state.get())?))
+        };
+        places.into_iter().filter_map(state).collect()
+    }
+
+    /// Returns the number of a payment's transfers that are posted.
+    pub(crate) fn posted(&mut self, payment: &Payment) -> usize {
+        let find = |(place, event): &(Place, Transfer)| {
+            self.send::<Transfer>(*place, operation::LOOKUP_TRANSFERS, event.id.as_bytes())
+                .len()
+        };
+        payment.iter().map(find).sum()
+    }
+
+    /// Returns the posted credits minus the posted debits of a region's accounts of one kind.
+    pub(crate) fn balance(&mut self, region: usize, kind: u128) -> i128 {
+        let groups = self.map.all[region].groups;
+        let balance = |group| {
+            let id = account((region, group), kind).to_le_bytes();
+            let found = self.send::<Account>((region, group), operation::LOOKUP_ACCOUNTS, &id)[0];
+            found.credits_posted.get() as i128 - found.debits_posted.get() as i128
+        };
+        (0..groups).map(balance).sum()
+    }
+
+    /// Returns whether every two regions record the same debts with each other.
+    pub(crate) fn books_agree(&mut self) -> bool {
+        let mut pairs =
+            (0..DECIDER).flat_map(|debtor| (0..DECIDER).map(move |creditor| (debtor, creditor)));
+        pairs.all(|(debtor, creditor)| {
+            self.balance(debtor, OWED_TO + creditor as u128)
+                == -self.balance(creditor, OWED_BY + debtor as u128)
+        })
+    }
+
+    /// Returns a value that changes with every row of every group.
+    pub(crate) fn digests(&self) -> Vec<u128> {
+        let groups = self.clusters.iter().flat_map(|cluster| &cluster.groups);
+        groups.map(StateMachine::digest).collect()
+    }
+}
+
+impl Cluster {
+    fn apply(&mut self, time: u64, ask: Ask) -> Vec<u8> {
+        let (group, mut reply) = (
+            &mut self.groups[address::group(ask.group) as usize],
+            Vec::new(),
+        );
+        let command = Command {
+            index: Index(self.log.len() as u64 + 1),
+            time,
+            operation: ask.operation,
+            payload: &ask.body,
+        };
+        group.apply(command, &mut reply);
+        if ledger::operations::Operation::find(ask.operation).is_some_and(|row| row.writes) {
+            self.log.push((time, ask));
+        }
+        reply
+    }
+}
