@@ -203,6 +203,9 @@ impl Asker {
         let from = self.next.remove(&group).unwrap_or(0);
         let (resolver, first) = Resolver::begin_at(group.0, now, self.home, from);
         let mut resolver = resolver.asking_gates();
+        if let Some(foreign) = &self.foreign {
+            resolver = resolver.with_map(foreign.map());
+        }
         let mut asks = vec![first];
         while !asks.is_empty() {
             let answers = asks.iter().map(|ask| self.put(ask).ok());

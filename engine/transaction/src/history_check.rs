@@ -68,9 +68,9 @@ impl HistoryCheck {
     pub fn inquiries(&self, payments: &[PartnerPayment], map: &Regions) -> Vec<Inquiry> {
         let inquiry = |payments: &[PartnerPayment]| {
             let partner = payments[0].partner.get();
-            let cluster = address::cluster(partner);
-            let is_asked = cluster != self.home && !map.has_lost(cluster);
-            map.of_cluster(cluster)?;
+            // A successor answers for the payments of the cluster from which it was restored.
+            let current = map.current_address(partner)?;
+            let is_asked = address::cluster(current) != self.home;
             if !is_asked || payments.iter().any(PartnerPayment::is_missing) {
                 return None;
             }
@@ -84,7 +84,7 @@ impl HistoryCheck {
                 posts: TELL.into(),
                 ..Resolve::default()
             };
-            let ask = Ask::resolving(partner, payments.iter().map(tell));
+            let ask = Ask::resolving(current, payments.iter().map(tell));
             Some(Inquiry {
                 ask,
                 payments,

@@ -372,6 +372,9 @@ fn a_survivor_of_the_old_cluster_can_neither_pay_nor_decide_and_the_successor_pa
                 };
                 let answers = Vec::from_iter(carrier.asks().iter().map(&mut answer));
                 carrier.news().iter().for_each(|ask| drop(answer(ask)));
+                if answers.is_empty() {
+                    break;
+                }
                 carrier.answered(&answers).expect("valid answers");
             }
         }

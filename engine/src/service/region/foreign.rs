@@ -13,6 +13,7 @@ use net::frame::Kind;
 use net::request::{ReplyHead, RequestHead, Status};
 use net::tls::name::{Holder, Label};
 use raft::ids::Time;
+use transaction::regions::Regions;
 use transaction::{Ask, address};
 use zerocopy::IntoBytes;
 
@@ -41,6 +42,10 @@ impl Foreign {
             silent_until: BTreeMap::new(),
             number: 0,
         }
+    }
+
+    pub(crate) fn map(&self) -> &Regions {
+        self.region.map()
     }
 
     /// Sends a request to a remote region and waits for the answer. Returns an empty body if there
