@@ -19,13 +19,27 @@ const SILENCE_SECONDS_MAX: i64 = 10;
 /// Returns the system's error, `FileTooLarge`, or `TimedOut` for a pipe or a device that is silent
 /// for ten seconds.
 pub fn read(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
-    read_patiently(path, bytes_max, SILENCE_SECONDS_MAX)
+    read_patiently(&open(path)?, bytes_max, SILENCE_SECONDS_MAX)
 }
 
-fn read_patiently(path: &Path, bytes_max: u64, seconds: i64) -> io::Result<Vec<u8>> {
+/// Acts as [`read`], but waits while a writer holds the file's lock.
+///
+/// # Errors
+/// Returns the errors of [`read`].
+pub fn read_locked(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
+    let file = open(path)?;
+    // Where the file system has no locks, no writer can take one either.
+    let _ = file.lock_shared();
+    read_patiently(&file, bytes_max, SILENCE_SECONDS_MAX)
+}
+
+fn open(path: &Path) -> io::Result<File> {
     // Without `NONBLOCK`, opening a named pipe waits for a writer.
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
-    let file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
+    Ok(File::from(rustix::fs::open(path, flags, Mode::empty())?))
+}
+
+fn read_patiently(file: &File, bytes_max: u64, seconds: i64) -> io::Result<Vec<u8>> {
     let about = file.metadata()?;
     let known = if about.is_file() { about.len() } else { 0 };
     if known > bytes_max {
@@ -33,9 +47,9 @@ fn read_patiently(path: &Path, bytes_max: u64, seconds: i64) -> io::Result<Vec<u
     }
     let mut bytes = Vec::new();
     bytes.try_reserve_exact(known as usize)?;
-    let mut limited = (&file).take(bytes_max.saturating_add(1));
+    let mut limited = file.take(bytes_max.saturating_add(1));
     loop {
-        wait(&file, seconds)?;
+        wait(file, seconds)?;
         match limited.read_to_end(&mut bytes) {
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
             Err(error) => return Err(error),
@@ -89,7 +103,8 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("pipe");
         rustix::fs::mkfifoat(rustix::fs::CWD, &path, Mode::RWXU).expect("a pipe");
-        let silent = read_patiently(&path, 1 << 20, 0).expect_err("nobody writes");
+        let silent = read_patiently(&open(&path).expect("a pipe"), 1 << 20, 0);
+        let silent = silent.expect_err("nobody writes");
         assert_eq!(silent.kind(), ErrorKind::TimedOut);
         // This is more than a pipe holds, so the reader has to wait in between.
         let sent = vec![7; 1 << 20];

@@ -186,7 +186,7 @@ impl Session {
             }
             Some(path) => {
                 let place = path.display().to_string();
-                let keeper = engine::keys::read_key_file(path)
+                let keeper = cold::key::FileKeeper::open(path)
                     .map_err(|error| Failure::new(&entries::COLD_KEY, error.to_string(), place))?;
                 Some(Box::new(keeper) as Box<dyn KeyKeeper>)
             }

@@ -13,8 +13,6 @@ pub mod command;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -103,19 +101,13 @@ impl FileKeeper {
     pub const FILE_BYTES_MAX: u64 = 16 << 20;
 
     /// Reads a key file. It waits while a writer holds the file's lock, so that it returns no key
-    /// that is incomplete or not yet durable.
+    /// that is incomplete or not yet durable. A pipe can be read only once, so share the result.
     ///
     /// # Errors
-    /// Fails if the file cannot be read or is not a valid key file.
+    /// Fails if the file cannot be read, is a silent pipe, or is not a valid key file.
     pub fn open(path: &Path) -> Result<Self, KeyError> {
-        let mut bytes = Vec::new();
-        let read = File::open(path).and_then(|file| {
-            // Where the file system has no locks, no writer can take one either.
-            let _ = file.lock_shared();
-            file.take(Self::FILE_BYTES_MAX).read_to_end(&mut bytes)
-        });
-        read.map_err(|error| KeyError::File(error.to_string()))?;
-        Self::decode(bytes)
+        let bytes = wal::whole_file::read_locked(path, Self::FILE_BYTES_MAX);
+        Self::decode(bytes.map_err(|error| KeyError::File(error.to_string()))?)
     }
 
     /// Parses the content of a key file, which is text in UTF-8 or UTF-16.
@@ -309,6 +301,9 @@ mod tests {
             FileKeeper::open(Path::new("/nowhere")).err(),
             Some(KeyError::File(_))
         ));
+        let endless = FileKeeper::open(Path::new("/dev/zero")).err();
+        let cause = "it is longer than 16 MiB".to_owned();
+        assert_eq!(endless, Some(KeyError::File(cause)));
     }
 
     /// Panic messages use the `Debug` form, so that form must not contain keys.

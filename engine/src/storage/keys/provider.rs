@@ -124,31 +124,19 @@ impl Provider {
     }
 }
 
-/// Reads a key file like [`FileKeeper::open`], but does not wait for ever for a silent pipe. A pipe
-/// can be read only once, so share the result.
-///
-/// # Errors
-/// Fails if the file cannot be read or is not a valid key file.
-pub fn read_key_file(path: &Path) -> Result<FileKeeper, KeyError> {
-    if path.is_file() {
-        return FileKeeper::open(path);
-    }
-    let bytes = wal::whole_file::read(path, FileKeeper::FILE_BYTES_MAX);
-    FileKeeper::decode(bytes.map_err(|error| KeyError::File(error.to_string()))?)
-}
-
 /// Reads the key file of the object store, if it has one.
 pub(crate) fn read_cold_keys(options: &ColdOptions) -> Result<Option<FileKeeper>, EngineError> {
     let Some(path) = options.keys.clone() else {
         return Ok(None);
     };
     forbid_core_dumps();
-    let keeper = read_key_file(&path).map_err(|source| EngineError::ColdKeys { path, source })?;
+    let keeper =
+        FileKeeper::open(&path).map_err(|source| EngineError::ColdKeys { path, source })?;
     Ok(Some(keeper))
 }
 
 fn read(path: &Path) -> Result<FileKeeper, KeysError> {
-    let keeper = read_key_file(path).map_err(|why| KeysError::File(path.to_owned(), why))?;
+    let keeper = FileKeeper::open(path).map_err(|why| KeysError::File(path.to_owned(), why))?;
     match fs::metadata(path).map(|about| about.permissions().mode() & 0o777) {
         Ok(mode) if mode & FORBIDDEN_BITS != 0 => Err(KeysError::OpenFile(path.to_owned(), mode)),
         _ => Ok(keeper),
