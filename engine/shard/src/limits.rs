@@ -31,12 +31,12 @@ pub const UNSENT_REPORT_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// answered with "busy", and further replies are not begun yet.
 pub const READ_QUEUE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The maximum bytes of the requests in all of a core's queues of one kind. Nodes, and each
-/// connection's first small read, may exceed it.
+/// The maximum bytes of the requests in all of a core's queues of one kind. One certificate's
+/// holder gets half of it at most. Nodes, and each connection's first small read, may exceed it.
 pub const READ_REQUEST_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// The maximum bytes of the replies in all of a core's queues of one kind. Nodes, and each
-/// connection's first small lookup, may exceed it.
+/// The maximum bytes of the replies in all of a core's queues of one kind. One certificate's
+/// holder gets half of it at most. Nodes, and each connection's first small lookup, may exceed it.
 pub const READ_REPLY_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The time for which a client may leave its replies unread while other reads wait for that memory,

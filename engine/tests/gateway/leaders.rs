@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use engine::Io;
 use engine::clock::SystemClock;
-use net::tigerbeetle::operation::CREATE_TRANSFERS;
-use zerocopy::IntoBytes;
+use ledger::filter::QueryFilter;
+use net::tigerbeetle::operation::{CREATE_TRANSFERS, QUERY_ACCOUNTS};
+use zerocopy::{FromZeros, IntoBytes};
 
 use crate::gateway::Bank;
 use crate::gateway::caller::{Caller, account, batch, statuses, transfer};
@@ -76,6 +77,38 @@ fn a_client_that_knows_a_follower_alone_never_has_to_ask_twice() {
         assert_eq!(caller.balance(1), (id, 0));
     }
     assert_eq!(bank.count(follower, "left_to_leader"), 0);
+}
+
+#[test]
+fn a_query_that_reaches_all_gateways_is_executed_by_one() {
+    let bank = Bank::open(Io::Threads, 3, 1, 2);
+    let mut caller = Caller::registered(bank.gateway(leader(&bank, 0)), 7);
+    let accounts = [account(1, 1), account(2, 2)];
+    assert_eq!(caller.create_accounts(&accounts), [CREATED; 2]);
+    // With this view, no gateway leaves the request to the leader's.
+    caller.envelope.view = u32::MAX;
+    let mut filter = QueryFilter::new_zeroed();
+    filter.limit = 2.into();
+    let body = batch(filter.as_bytes(), size_of::<QueryFilter>());
+    let bytes = caller.bytes_of(2, QUERY_ACCOUNTS, &body);
+    let mut copies = [0, 1, 2].map(|place| caller.reconnect(bank.gateway(place)));
+    let counts = || [0, 1, 2].map(|at| ["replies", "ignored"].map(|name| bank.count(at, name)));
+    let before = counts();
+    copies.iter_mut().for_each(|copy| copy.send(&bytes));
+    let deadline = SystemClock.now().plus(60_000_000_000);
+    while counts().iter().zip(&before).any(|(now, then)| now == then) {
+        assert!(SystemClock.now() < deadline, "a gateway has not decided");
+        std::thread::park_timeout(Duration::from_millis(10));
+    }
+    let replied = (0..3).filter(|&at| counts()[at][0] > before[at][0]);
+    let [place] = replied.collect::<Vec<usize>>()[..] else {
+        panic!("{before:?}, and then {:?}", counts());
+    };
+    assert_eq!(
+        copies[place].reply().1.len(),
+        3 * 128,
+        "two rows and a trailer"
+    );
 }
 
 fn a_leader_that_stops_hands_over_first(io: Io) {

@@ -22,7 +22,7 @@ use crate::peers::question::{CLOCK, DISTANCES, ENCRYPTION, LOG_END, POSITION, ST
 use crate::peers::relay::Label;
 use crate::shard::Shard;
 use crate::shard::orders::CORE;
-use crate::shard::reads::{CANCEL, PROBE};
+use crate::shard::reads::{CANCEL, CLAIM, PROBE};
 use crate::shard::unfinished::UNFINISHED;
 use crate::turn::decide;
 use crate::turn::receive::{self, Received};
@@ -121,6 +121,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 self.asked_for_report(connection, &head, &frame.bulk);
             } else if matches!(group.0, PROBE | CANCEL) {
                 self.asked_about_read(connection, &head, now);
+            } else if group.0 == CLAIM {
+                self.asked_about_claim(connection, &head, &frame.bulk, now);
             } else if group.0 < self.setup.groups {
                 self.metrics.counts.wrong_core += 1;
                 self.turn

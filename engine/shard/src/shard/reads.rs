@@ -3,15 +3,17 @@
 //!
 //! A client that has waited long for a read cannot tell a slow read from a lost one. So it asks,
 //! with a request to [`PROBE`], instead of sending the read again. A gateway whose client has gone
-//! ends that client's reads with requests to [`CANCEL`].
+//! ends that client's reads with requests to [`CANCEL`]. Gateways that get copies of one read
+//! choose one of them with requests to [`CLAIM`].
 
+pub mod claims;
 mod meter;
 pub(crate) mod queues;
-mod work;
+mod senders;
 
-use net::request::RequestHead;
+use net::request::{RequestHead, Status};
 use net::transport::{ConnectionId, Transport};
-use raft::ids::{Index, Term, Time};
+use raft::ids::{GroupId, Index, Term, Time};
 use raft::state_machine::StateMachine;
 use wal::Device;
 
@@ -27,7 +29,9 @@ use crate::turn::reply::Position;
 pub const PROBE: u64 = CORE - 1;
 /// The group number of a request that ends a read; see [`about`].
 pub const CANCEL: u64 = CORE - 2;
-/// The body of the reply to such a request if the read was in progress. Otherwise it is empty.
+/// The group number of a gateway's request about a claim; see [`claims`].
+pub const CLAIM: u64 = CORE - 3;
+/// The body of the reply to [`PROBE`] or [`CANCEL`] if the read was in progress. Otherwise it is empty.
 pub const IN_PROGRESS: &[u8] = &[1];
 
 /// Returns the head of a request with this id to the group [`PROBE`] or [`CANCEL`], which concerns
@@ -119,6 +123,37 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         if head.group == CANCEL {
             self.reads.cancel(read);
         }
+        self.answer_without_group(connection, head, body, now);
+    }
+
+    /// Answers a request to [`CLAIM`]. With certificates, only nodes may send one.
+    pub(super) fn asked_about_claim(
+        &mut self,
+        connection: ConnectionId,
+        head: &RequestHead,
+        body: &[u8],
+        now: Time,
+    ) {
+        let slot = self.groups.slots.get(&GroupId(0));
+        let leader = slot.and_then(|slot| self.groups.replicas[*slot as usize].raft.leader());
+        let leads = leader == Some(self.setup.node);
+        let answer = match self.io.transport.holder(connection) {
+            Some(holder) if !holder.is_node() => Err(Status::UnknownGroup),
+            _ => (self.reads.claims).request(connection, (head, body), leads, now),
+        };
+        match answer {
+            Ok(body) => self.answer_without_group(connection, head, body.to_vec(), now),
+            Err(status) => self.turn.replies.refuse(connection, head, status, leader),
+        }
+    }
+
+    fn answer_without_group(
+        &mut self,
+        connection: ConnectionId,
+        head: &RequestHead,
+        body: Vec<u8>,
+        now: Time,
+    ) {
         let position = Position {
             index: Index(0),
             term: Term(0),

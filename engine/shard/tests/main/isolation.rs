@@ -11,10 +11,11 @@ use shard::limits::{
     UNSENT_REPORT_BYTES_MAX,
 };
 use shard::operations::{NODES, ORDER, SESSION_OF};
+use shard::shard::reads::claims::Action;
 
-use crate::reads::{MIB, answer, client, connect, endless, scan, send};
+use crate::reads::{MIB, answer, client, connect, endless, is_taken, scan, send};
 use crate::snapshots::add_many;
-use crate::tally::{ADD, LOOK, SCANS, SCANS_END};
+use crate::tally::{ADD, LOOK, SCANS};
 use crate::world::{CLIENT, SECOND, WALL, World};
 
 /// The size of the largest small reply.
@@ -79,16 +80,27 @@ fn unread() -> (World, u32) {
     (world, leader)
 }
 
+/// Fills the memory for lookups with replies of this size, which nobody reads.
+fn flood(world: &mut World, node: u32, holder: Option<Holder>, reply_bytes: u32) {
+    for _ in 0..9 {
+        let connection =
+            holder.map_or_else(|| connect(world, node), |it| connect_as(world, node, it));
+        for number in 1..=u64::from(8 * MIB / reply_bytes) {
+            send(
+                world,
+                connection,
+                &head(LOOK, number),
+                &body(4, reply_bytes),
+            );
+        }
+    }
+    world.run_for(SECOND / 20);
+}
+
 #[test]
 fn unread_replies_hold_up_none_of_the_reads_that_a_payment_needs() {
     let (mut world, leader) = unread();
-    for _ in 0..9 {
-        let connection = connect_as(&world, leader, auditor());
-        for number in 1..=128 {
-            send(&world, connection, &head(LOOK, number), &body(4, SMALL));
-        }
-    }
-    world.run_for(SECOND);
+    flood(&mut world, leader, None, SMALL);
     assert_eq!(world.shard(leader).reads_open().1, READ_REPLY_BYTES_MAX);
     let [payer, node] = [payer(), Holder::Node(2)].map(|it| connect_as(&world, leader, it));
     let mut ask = |connection, operation| {
@@ -108,27 +120,60 @@ fn unread_replies_hold_up_none_of_the_reads_that_a_payment_needs() {
 }
 
 #[test]
+fn neither_auditors_nor_another_client_take_the_memory_for_a_large_lookup() {
+    let (mut world, leader) = unread();
+    let name = |number: u32| Label::new(&format!("n{number}")).expect("a name");
+    let is_served = |world: &mut World, holder| {
+        let connection = connect_as(world, leader, holder);
+        promptly(world, connection, &head(LOOK, 999), &body(128 << 10, MIB)) == Some(Status::Ok)
+    };
+    flood(&mut world, leader, Some(auditor()), MIB);
+    assert_eq!(world.shard(leader).reads_open().1, READ_REPLY_BYTES_MAX / 2);
+    assert!(!is_served(&mut world, auditor()));
+    assert!(is_served(&mut world, Holder::Auditor(name(0))));
+    for number in 1..8 {
+        flood(&mut world, leader, Some(Holder::Auditor(name(number))), MIB);
+    }
+    assert_eq!(world.shard(leader).reads_open().1, READ_REPLY_BYTES_MAX);
+    flood(&mut world, leader, Some(Holder::Client(name(0))), MIB);
+    assert!(is_served(&mut world, payer()));
+    assert_eq!(world.shard(leader).reply_counts().deaf, 0);
+}
+
+#[test]
+fn a_lookup_waits_for_one_slice_of_an_auditor_with_any_number_of_connections() {
+    let mut world = World::new(1, 1);
+    let leader = world.elect();
+    for number in 1..=200 {
+        let holder = if number == 100 { payer() } else { auditor() };
+        let connection = connect_as(&world, leader, holder);
+        send(&world, connection, &head(LOOK, number), &body(4, 8));
+    }
+    world.run_until(SECOND, "all answers", |world| world.replies.len() == 200);
+    let mut ids = world.replies.iter().map(|(head, _)| head.id);
+    assert!(matches!(ids.position(|id| id == scan(100).id), Some(0 | 1)));
+}
+
+#[test]
 fn requests_behind_unread_replies_lose_their_memory_to_others() {
     let (mut world, leader) = unread();
     let (lookup, large) = (head(LOOK, 999), body(MIB - 512, MIB));
-    for _ in 0..4 {
+    for _ in 0..2 {
         let connection = connect_as(&world, leader, auditor());
         for _ in 0..9 {
             promptly(&mut world, connection, &head(LOOK, 1), &large);
         }
     }
-    let [payer, node] = [payer(), Holder::Node(2)].map(|it| connect_as(&world, leader, it));
-    assert_eq!(
-        promptly(&mut world, payer, &lookup, &large),
-        Some(Status::Busy)
-    );
-    assert_eq!(
-        promptly(&mut world, node, &lookup, &large),
-        Some(Status::Ok)
-    );
+    let ask = |world: &mut World, holder| {
+        promptly(world, connect_as(world, leader, holder), &lookup, &large)
+    };
+    assert_eq!(ask(&mut world, auditor()), Some(Status::Busy));
+    assert_eq!(ask(&mut world, payer()), Some(Status::Ok));
     world.run_for(READ_DEAF_NS);
-    let statuses = [(); 2].map(|()| promptly(&mut world, payer, &lookup, &large));
+    let statuses = [(); 2].map(|()| ask(&mut world, auditor()));
     assert_eq!(statuses, [Some(Status::Busy), Some(Status::Ok)]);
+    let deaf = world.shard(leader).reply_counts().deaf;
+    assert_eq!(deaf, 2, "the payer has not read its reply either");
 }
 
 #[test]
@@ -169,30 +214,16 @@ fn waiting_requests_pin_no_receive_buffer() {
 }
 
 #[test]
-fn a_query_never_joins_one_that_another_holder_began_in_its_name() {
-    let (mut world, leader) = endless(World::new(1, 1));
-    for holder in [auditor(), payer()] {
-        let early = RequestHead {
-            id: 9 << 40,
-            ..scan(1)
-        };
-        send(
-            &world,
-            connect_as(&world, leader, holder),
-            &early,
-            &body(4, 8),
-        );
-    }
-    world.run_until(SECOND, "both begin", |_| SCANS.get() == 2);
-    world.add(0, b"y");
-    for node in [2, 3] {
-        let gateway = connect_as(&world, leader, Holder::Node(node));
-        send(&world, gateway, &scan(1), &body(4, 8));
-    }
-    world.run_for(SECOND / 10);
-    SCANS_END.set(true);
-    assert_eq!(answer(&mut world, scan(1).id).2, 2_u64.to_le_bytes());
-    assert_eq!(SCANS.get(), 3, "the gateways share one execution");
+fn only_a_node_can_claim_a_read() {
+    let mut world = World::new(1, 1);
+    let leader = world.elect();
+    let holders = [auditor(), payer(), Holder::Node(2), Holder::Node(3)];
+    let answers = holders.map(|holder| {
+        let connection = connect_as(&world, leader, holder);
+        is_taken(&mut world, connection, Action::Take)
+    });
+    let refused = Err(Status::UnknownGroup);
+    assert_eq!(answers, [refused, refused, Ok(false), Ok(true)]);
 }
 
 #[test]

@@ -8,7 +8,8 @@ use raft::ids::Time;
 use shard::limits::{
     CONNECTION_REPORTS_MAX, READ_DEAF_NS, READ_QUEUE_BYTES_MAX, READ_REPLY_BYTES_MAX,
 };
-use shard::shard::reads::{CANCEL, IN_PROGRESS, PROBE, about};
+use shard::shard::reads::claims::{Action, CLAIM_NS, TAKEN};
+use shard::shard::reads::{CANCEL, CLAIM, IN_PROGRESS, PROBE, about};
 
 use crate::laggards::{BYTES, add_until_installed};
 use crate::snapshots::{SMALL, add_many, payload};
@@ -98,43 +99,64 @@ fn writes_and_lookups_pass_a_long_read_which_outlasts_its_leader() {
 }
 
 #[test]
-fn copies_of_a_read_share_one_execution_which_ends_with_the_last_of_them() {
+fn a_running_read_ends_when_its_connection_closes_or_it_is_cancelled() {
     let (mut world, leader) = endless(World::new(1, 1));
-    let connections = [(); 3].map(|()| connect(&world, leader));
-    let open = |world: &mut World| {
-        world.add(0, b"y");
-        world.run_for(SECOND / 50);
-        (world.shard(leader).reads_open().0, SCANS.get())
+    let [closed, cancelled] = [(); 2].map(|()| connect(&world, leader));
+    send(&world, closed, &scan(1), &8_u32.to_le_bytes());
+    send(&world, cancelled, &scan(2), &8_u32.to_le_bytes());
+    world.run_until(SECOND, "both begin", |_| SCANS.get() == 2);
+    client(&world).close(closed);
+    world.run_for(SECOND / 50);
+    assert_eq!(world.shard(leader).reads_open().0, 1);
+    send(&world, cancelled, &about(&scan(2), CANCEL, 0), &[]);
+    assert_eq!(answer(&mut world, scan(2).id).0, Status::Unavailable);
+    assert_eq!(world.shard(leader).reads_open(), (0, 0));
+}
+
+/// Sends a request about the claim on one read, and returns whether another gateway has it.
+pub(crate) fn is_taken(
+    world: &mut World,
+    gateway: ConnectionId,
+    action: Action,
+) -> Result<bool, Status> {
+    let head = RequestHead {
+        group: CLAIM,
+        ..scan(1)
     };
-    for (number, ends) in [(1, false), (2, true)] {
-        for connection in &connections[usize::from(ends)..] {
-            send(&world, *connection, &scan(number), &8_u32.to_le_bytes());
-        }
-        assert_eq!(open(&mut world), (3 - usize::from(ends), number));
-        client(&world).close(connections[0]);
-        send(
-            &world,
-            connections[1],
-            &about(&scan(number), CANCEL, 0),
-            &[],
-        );
-        assert_eq!(open(&mut world), (1, number));
-        assert_eq!(answer(&mut world, scan(number).id).0, Status::Unavailable);
-        world.replies.clear();
-        if ends {
-            SCANS_END.set(true);
-            assert_eq!(answer(&mut world, scan(number).id).0, Status::Ok);
-        } else {
-            send(
-                &world,
-                connections[2],
-                &about(&scan(number), CANCEL, 0),
-                &[],
-            );
-        }
-        assert_eq!(open(&mut world), (0, number));
-        assert_eq!(world.shard(leader).reads_open(), (0, 0));
+    world.replies.clear();
+    send(world, gateway, &head, &action.body(1));
+    match answer(world, head.id) {
+        (Status::Ok, _, body) => Ok(body == TAKEN),
+        (status, ..) => Err(status),
     }
+}
+
+#[test]
+fn a_claim_outlasts_its_leader_and_ends_with_its_gateway() {
+    let (mut world, first) = endless(World::new(3, 1));
+    let [one, other] = [(); 2].map(|()| [1, 2, 3].map(|node| connect(&world, node)));
+    let (at, follower) = (first as usize - 1, first as usize % 3);
+    let refused = is_taken(&mut world, one[follower], Action::Take);
+    assert_eq!(refused, Err(Status::NotLeader));
+    assert_eq!(is_taken(&mut world, one[at], Action::Take), Ok(false));
+    assert_eq!(is_taken(&mut world, other[at], Action::Take), Ok(true));
+    for connection in one {
+        assert_eq!(is_taken(&mut world, connection, Action::Renew), Ok(false));
+    }
+    let now = Time(world.now());
+    world.shard_mut(first).leave(now);
+    world.run_until(SECOND, "another leader", |world| {
+        world.leader(0).is_some_and(|next| next != first)
+    });
+    let at = world.leader(0).expect("just seen") as usize - 1;
+    assert_eq!(is_taken(&mut world, other[at], Action::Release), Ok(true));
+    assert_eq!(is_taken(&mut world, other[at], Action::Take), Ok(true));
+    world.run_for(CLAIM_NS);
+    let at = world.leader(0).expect("it still leads") as usize - 1;
+    assert_eq!(is_taken(&mut world, other[at], Action::Take), Ok(false));
+    assert_eq!(is_taken(&mut world, one[at], Action::Take), Ok(true));
+    client(&world).close(other[at]);
+    assert_eq!(is_taken(&mut world, one[at], Action::Take), Ok(false));
 }
 
 #[test]

@@ -14,6 +14,7 @@
 //! - Nodes are identified by their `place`, which is their index in the layout.
 //! - Each gateway and each ledger client has one coordinator.
 
+mod claims;
 mod client_request;
 mod closing;
 mod crossing;
@@ -45,6 +46,7 @@ use rustc_hash::FxHashMap;
 use transaction::regions::Regions;
 
 use crate::config::{Layout, cluster_number};
+use crate::service::gateway::coordinator::claims::Claim;
 use crate::service::gateway::coordinator::client_request::{
     ClientRequest, SubRequest, SubRequestState,
 };
@@ -142,6 +144,8 @@ pub struct Coordinator {
     ways: Ways,
     presence: Presence,
     reads: Reads,
+    /// The newest claim of each client, until it has lapsed.
+    claims: FxHashMap<u128, Claim>,
     /// The clients whose session ended before any part of their request was executed.
     untouched: Vec<u128>,
     /// Lines for the log, with the connections that they are about.
@@ -195,6 +199,7 @@ impl Coordinator {
             ways: Ways::default(),
             presence: Presence::default(),
             reads: Reads::default(),
+            claims: FxHashMap::default(),
             untouched: Vec::new(),
             notes: Vec::new(),
             abroad: None,
@@ -342,6 +347,7 @@ impl Coordinator {
         for id in gone {
             self.close(id);
         }
+        self.release_claims(connection);
     }
 
     /// Returns whether a request is under way whose reply goes to this connection.

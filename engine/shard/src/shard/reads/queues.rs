@@ -2,39 +2,42 @@
 //!
 //! A read arrives here once its replica is fresh enough for it, so it needs no leader from then on.
 //! The reads of one connection form four *queues*: lookups and scans, each with small and with
-//! large replies. The queues take turns, and so do the running reads within a queue.
+//! large replies. The queues take turns by sender, and so do the running reads within a queue.
 //!
 //! - A read begins only when its largest possible reply fits into the memory of its queue and of
 //!   its kind of queue. That memory is free again once the transport has sent the reply.
 //! - Payments need some reads, which other clients must not hold up. So a session is looked up at
 //!   once, and the bounds of a kind apply neither to nodes nor to a connection's first small lookup.
 //! - A read ends at once when its connection closes, and at its next slice when it is cancelled.
-//! - A scan that a client has sent through several gateways is executed once.
+//! - The queues of roles that only read are four further kinds, which share no bound and no pause
+//!   with those of clients.
 //! - A read is refused if its replica's state is replaced by a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::Bound;
 
 use bytes::Bytes;
 use net::request::{RequestHead, Status};
 use net::tls::name::Holder;
 use net::transport::ConnectionId;
-use raft::ids::Time;
-use raft::state_machine::{QueryCost, StateMachine};
+use raft::ids::{Index, Time};
+use raft::state_machine::{QueryCost, QueryProgress, QuerySlice, StateMachine};
 
 use crate::clock::Clock;
 use crate::context::Wants;
 use crate::group::replica::{Replica, Request, Stamps};
 use crate::limits;
 use crate::operations::SESSION_OF;
+use crate::shard::reads::claims::Claims;
 use crate::shard::reads::meter::{Meter, Share};
-use crate::shard::reads::work::{WorkId, Works};
+use crate::shard::reads::senders::Senders;
 use crate::turn::reply::{Position, Replies};
 
 /// The number of kinds of queues.
-const KINDS: usize = 4;
-/// The kind of the lookups with small replies.
-const SMALL_LOOKUPS: usize = 0;
+pub(super) const KINDS: usize = 8;
+/// The bits of a kind: for large replies, for scans, and for the roles that only read.
+const LARGE: usize = 1;
+const SCANS: usize = 2;
+const READERS: usize = 4;
 /// The largest body of a request that counts as small, in bytes.
 const SMALL_REQUEST_BYTES: usize = 8 * 1024;
 /// The largest reply that counts as small, in bytes.
@@ -50,7 +53,7 @@ const OVERHEAD_BYTES: usize = 512;
 const _: () = assert!(size_of::<Read>() <= OVERHEAD_BYTES);
 
 /// A connection, and the kind of one of its queues.
-type QueueId = (ConnectionId, usize);
+pub(super) type QueueId = (ConnectionId, usize);
 /// The connection, the `id` and the `sent_at` of a request, by which its client names a read.
 pub(crate) type ReadId = (ConnectionId, u64, u64);
 
@@ -61,7 +64,15 @@ struct Read {
     restores: u64,
     cost: QueryCost,
     /// The read's progress and reply. It is `Some` once memory is reserved for the reply.
-    work: Option<WorkId>,
+    work: Option<Work>,
+}
+
+#[derive(Default)]
+struct Work {
+    progress: QueryProgress,
+    reply: Vec<u8>,
+    /// The index of the state that the reply shows, once the reply is complete.
+    index: Option<Index>,
 }
 
 impl Read {
@@ -76,6 +87,22 @@ impl Read {
 
     fn reply_bytes(&self) -> usize {
         (self.cost.reply_bytes_max).clamp(REPLY_BYTES_MIN, limits::READ_QUEUE_BYTES_MAX)
+    }
+
+    /// Runs a slice, unless the reply is complete. Once it is, returns the index that it shows.
+    fn advance<M: StateMachine>(
+        &mut self,
+        replica: &mut Replica<M>,
+        spend: &mut dyn FnMut(usize) -> bool,
+    ) -> Option<Index> {
+        let work = self.work.as_mut().expect("it has begun");
+        if work.index.is_none() {
+            let request = (self.request.head.operation, &self.request.payload[..]);
+            let (progress, reply) = (&mut work.progress, &mut work.reply);
+            let slice = QuerySlice::new(replica.applied, request, progress, reply, spend);
+            work.index = replica.machine.query_slice(slice);
+        }
+        work.index
     }
 }
 
@@ -110,11 +137,9 @@ impl Queue {
     }
 }
 
-/// The totals of all queues of one kind.
+/// The timers that all queues of one kind share.
 #[derive(Clone, Copy, Default)]
 struct Kind {
-    request_bytes: usize,
-    reply_bytes: usize,
     /// The time until which memory counts as short, because a read found none.
     short_until: Time,
     paused_until: Time,
@@ -140,18 +165,17 @@ pub(crate) struct Serving<'a, M> {
 pub(crate) struct Reads {
     queues: BTreeMap<QueueId, Queue>,
     kinds: [Kind; KINDS],
-    works: Works,
+    senders: Senders,
     /// The number of unanswered reads under each id.
     open: BTreeMap<ReadId, u32>,
     /// The ids that were cancelled. Such a read may still be waiting for its read index.
     cancelled: BTreeSet<ReadId>,
-    /// The queue that had the last slice.
-    last: Option<QueueId>,
     /// The number of queues in succession that had nothing to do. Once it covers all of them,
     /// nothing happens until an event or `wake_at`.
     stuck: usize,
     wake_at: Option<Time>,
     share: Share,
+    pub(super) claims: Claims,
 }
 
 impl Reads {
@@ -172,7 +196,10 @@ impl Reads {
             return answer_at_once(replica, &request, replies, now);
         }
         let cost = replica.machine.query_cost(head.operation, &request.payload);
-        let kind = 2 * usize::from(cost.is_scan) + usize::from(cost.reply_bytes_max > SMALL_BYTES);
+        let may_write = matches!(holder, None | Some(Holder::Node(_) | Holder::Client(_)));
+        let kind = LARGE * usize::from(cost.reply_bytes_max > SMALL_BYTES)
+            + SCANS * usize::from(cost.is_scan)
+            + READERS * usize::from(!may_write);
         let mut read = Read {
             request,
             slot,
@@ -181,14 +208,19 @@ impl Reads {
             work: None,
         };
         let bytes = read.request_bytes();
-        let queue = self.queues.entry((connection, kind)).or_default();
-        queue.holder = queue.holder.or(holder);
+        let queue = self.queues.entry((connection, kind)).or_insert_with(|| {
+            self.senders.add(holder, (connection, kind));
+            Queue {
+                holder,
+                ..Queue::default()
+            }
+        });
         // A connection's first small read is always taken, whatever the other connections do.
         let payload = &mut read.request.payload;
         let is_first = queue.request_bytes == 0 && payload.len() <= SMALL_REQUEST_BYTES;
         let is_short = !is_first
             && !queue.is_of_node()
-            && self.kinds[kind].request_bytes + bytes > limits::READ_REQUEST_BYTES_MAX;
+            && self.senders.denied(holder, kind).requests + bytes > limits::READ_REQUEST_BYTES_MAX;
         self.stuck = 0;
         if is_short {
             self.kinds[kind].ran_short(now);
@@ -201,7 +233,8 @@ impl Reads {
             *payload = Bytes::copy_from_slice(payload);
         }
         queue.request_bytes += bytes;
-        self.kinds[kind].request_bytes += bytes;
+        self.senders
+            .count(queue.holder, kind, |held| held.requests += bytes);
         *self.open.entry(read.id()).or_default() += 1;
         queue.waiting.push_back(read);
     }
@@ -221,17 +254,21 @@ impl Reads {
         self.stuck = 0;
     }
 
-    /// Ends the reads of a connection that was closed.
+    /// Ends the reads and the claims of a connection that was closed.
     pub(crate) fn closed(&mut self, connection: ConnectionId) {
+        self.claims.closed(connection);
         for kind in 0..KINDS {
             let Some(mut queue) = self.queues.remove(&(connection, kind)) else {
                 continue;
             };
             let reads = [&mut queue.waiting, &mut queue.running, &mut queue.finished];
             for read in reads.map(std::mem::take).into_iter().flatten() {
-                self.end(&mut queue, kind, &read);
+                self.end(&mut queue, kind, read);
             }
-            self.kinds[kind].reply_bytes -= queue.unsent_bytes;
+            self.senders.count(queue.holder, kind, |held| {
+                held.replies -= queue.unsent_bytes
+            });
+            self.senders.remove(queue.holder, (connection, kind));
             self.stuck = 0;
         }
     }
@@ -247,7 +284,8 @@ impl Reads {
                 queue.unsent_bytes -= bytes;
                 queue.reply_bytes -= bytes;
                 queue.moved_at = at;
-                self.kinds[id.1].reply_bytes -= bytes;
+                self.senders
+                    .count(queue.holder, id.1, |held| held.replies -= bytes);
                 self.stuck = 0;
             }
         }
@@ -266,9 +304,9 @@ impl Reads {
 
     /// Returns the bytes of the unanswered requests, and the bytes that are reserved for replies.
     pub(crate) fn bytes(&self) -> (usize, usize) {
-        let kinds = self.kinds.iter();
-        kinds.fold((0, 0), |(requests, replies), kind| {
-            (requests + kind.request_bytes, replies + kind.reply_bytes)
+        let kinds = self.senders.held.iter();
+        kinds.fold((0, 0), |(requests, replies), held| {
+            (requests + held.requests, replies + held.replies)
         })
     }
 
@@ -286,17 +324,15 @@ impl Reads {
         }
         let mut meter = self.share.meter(clock, (began, now), written);
         while self.stuck < self.queues.len() && meter.has_time() {
-            let after = self.last.map_or(Bound::Unbounded, Bound::Excluded);
-            let mut later = self.queues.range((after, Bound::Unbounded));
-            let Some((&id, _)) = later.next().or_else(|| self.queues.first_key_value()) else {
+            let Some(id) = self.senders.next(self.stuck == 0) else {
                 break;
             };
-            self.last = Some(id);
             let mut queue = self.queues.remove(&id).expect("it was just found");
             let has_worked = self.step(id, &mut queue, serving, (&mut meter, now));
             self.stuck = if has_worked { 0 } else { self.stuck + 1 };
             if queue.is_empty() {
                 self.stuck = self.stuck.saturating_sub(1);
+                self.senders.remove(queue.holder, id);
             } else {
                 self.queues.insert(id, queue);
             }
@@ -331,36 +367,32 @@ impl Reads {
         }
         let may_send = queue.unsent_bytes < UNSENT_BYTES_MAX;
         let finished = queue.finished.pop_front_if(|_| may_send);
-        let Some(read) = finished.or_else(|| self.next(queue, kind, now)) else {
+        let Some(mut read) = finished.or_else(|| self.next(queue, kind, now)) else {
             return false;
         };
         let replica = &mut serving.replicas[read.slot as usize];
         let (head, leader) = (read.request.head, replica.raft.leader());
         let is_lost = replica.is_void || replica.restores != read.restores;
-        let is_wanted = !is_lost && !self.cancelled.contains(&read.id());
-        let Some(work) = read.work.filter(|_| is_wanted) else {
-            self.end(queue, kind, &read);
+        if is_lost || self.cancelled.contains(&read.id()) {
+            self.end(queue, kind, read);
             (serving.replies).refuse(connection, &head, Status::Unavailable, leader);
             return true;
-        };
-        match self
-            .works
-            .advance(work, replica, &mut |cost| meter.spend(cost))
-        {
+        }
+        match read.advance(replica, &mut |cost| meter.spend(cost)) {
             None => queue.running.push_back(read),
             Some(_) if !may_send => queue.finished.push_back(read),
             Some(index) => {
-                let body = self.end(queue, kind, &read);
+                let stamps = Stamps {
+                    applied: now,
+                    ..read.request.stamps
+                };
+                let body = self.end(queue, kind, read);
                 let bytes = body.len().max(REPLY_BYTES_MIN);
                 meter.spend_on_reply(body.len());
                 let position = Position {
                     index,
                     term: replica.raft.term(),
                     leader,
-                };
-                let stamps = Stamps {
-                    applied: now,
-                    ..read.request.stamps
                 };
                 let token =
                     (serving.replies).answer_with_token(connection, &head, position, body, stamps);
@@ -370,7 +402,8 @@ impl Reads {
                 queue.leaving.push_back((token, bytes));
                 queue.unsent_bytes += bytes;
                 queue.reply_bytes += bytes;
-                self.kinds[kind].reply_bytes += bytes;
+                self.senders
+                    .count(queue.holder, kind, |held| held.replies += bytes);
             }
         }
         true
@@ -391,26 +424,28 @@ impl Reads {
         else {
             return queue.running.pop_front();
         };
-        let is_exempt = queue.is_of_node() || kind == SMALL_LOOKUPS && queue.reply_bytes == 0;
-        if !is_exempt && self.kinds[kind].reply_bytes + bytes > limits::READ_REPLY_BYTES_MAX {
+        let is_exempt = queue.is_of_node() || kind & !READERS == 0 && queue.reply_bytes == 0;
+        let denied = self.senders.denied(queue.holder, kind).replies;
+        if !is_exempt && denied + bytes > limits::READ_REPLY_BYTES_MAX {
             self.kinds[kind].ran_short(now);
             self.wake(now.plus(limits::READ_DEAF_NS / 8));
             return queue.running.pop_front();
         }
         queue.has_begun = true;
         queue.reply_bytes += bytes;
-        self.kinds[kind].reply_bytes += bytes;
+        self.senders
+            .count(queue.holder, kind, |held| held.replies += bytes);
         let mut read = queue.waiting.pop_front()?;
-        let is_trusted = queue.is_of_node() || queue.holder.is_none();
-        let may_share = (read.cost.is_scan && is_trusted).then_some(read.restores);
-        read.work = Some(self.works.begin(&read.request, may_share));
+        read.work = Some(Work::default());
         Some(read)
     }
 
-    /// Frees everything that a read holds. Returns its reply, if that is complete.
-    fn end(&mut self, queue: &mut Queue, kind: usize, read: &Read) -> Vec<u8> {
+    /// Frees everything that a read holds. Returns its reply.
+    fn end(&mut self, queue: &mut Queue, kind: usize, read: Read) -> Vec<u8> {
         queue.request_bytes -= read.request_bytes();
-        self.kinds[kind].request_bytes -= read.request_bytes();
+        self.senders.count(queue.holder, kind, |held| {
+            held.requests -= read.request_bytes()
+        });
         match self.open.get_mut(&read.id()) {
             Some(count) if *count > 1 => *count -= 1,
             _ => {
@@ -418,12 +453,14 @@ impl Reads {
                 self.cancelled.remove(&read.id());
             }
         }
+        let bytes = read.reply_bytes();
         let Some(work) = read.work else {
             return Vec::new();
         };
-        queue.reply_bytes -= read.reply_bytes();
-        self.kinds[kind].reply_bytes -= read.reply_bytes();
-        self.works.end(work)
+        queue.reply_bytes -= bytes;
+        self.senders
+            .count(queue.holder, kind, |held| held.replies -= bytes);
+        work.reply
     }
 
     fn wake(&mut self, at: Time) {

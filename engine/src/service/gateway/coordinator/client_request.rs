@@ -90,6 +90,8 @@ pub(super) struct ClientRequest {
     pub(super) phase: Phase,
     pub(super) answers: Vec<Option<Bytes>>,
     left: usize,
+    /// The time of the last answer to a sub-request.
+    pub(super) heard_at: Time,
     /// The highest log index among the answers so far. For a registration, it is the new session's
     /// number.
     index: u64,
@@ -118,6 +120,7 @@ impl ClientRequest {
             phase: Phase::Session,
             answers: Vec::new(),
             left: 0,
+            heard_at: Time(0),
             index: 0,
             time: 0,
         }
@@ -186,11 +189,19 @@ impl Coordinator {
         }
     }
 
-    /// Splits a request whose session is valid into sub-requests, and sends them.
+    /// Continues with a request whose session is valid.
     fn carry_out(&mut self, id: u64, known: Known, now: Time, out: &mut Vec<Effect>) {
         let in_flight = self.in_flight.get_mut(&id).expect("it is under way");
-        let origin = known.origin;
-        (in_flight.origin, in_flight.level) = (origin, known.level);
+        (in_flight.origin, in_flight.level) = (known.origin, known.level);
+        if !self.claim(id, now, out) {
+            self.split(id, now, out);
+        }
+    }
+
+    /// Splits a request into sub-requests, and sends them.
+    pub(super) fn split(&mut self, id: u64, now: Time, out: &mut Vec<Effect>) {
+        let in_flight = &self.in_flight[&id];
+        let origin = in_flight.origin;
         let shape = in_flight.shape();
         let operation = in_flight.request.operation;
         let ledgers = Ledgers {
@@ -300,6 +311,7 @@ impl Coordinator {
         let bytes = answer.len();
         in_flight.answers[part] = Some(answer);
         in_flight.left -= 1;
+        in_flight.heard_at = now;
         match in_flight.left {
             0 => self.phase_done(id, now, out),
             _ => self.part_read(id, bytes, now, out),
@@ -345,6 +357,7 @@ impl Coordinator {
             }
             Phase::Whole => self.reply_created(id, Some(answers[0].clone()), out),
             Phase::Spread(_) | Phase::Cross(_) => self.cross(id, answers, now, out),
+            Phase::Claim => self.claim_told(id, &answers[0], now, out),
             Phase::Close(_) => self.closed(id, &answers, now, out),
             Phase::Read(reading) => {
                 let joined = reading.join(&in_flight.body, &answers);

@@ -36,6 +36,8 @@ pub(super) enum Phase {
     Spread(Spread),
     /// The cross-group chains are being executed, after the rest of the write.
     Cross(Box<Crossings>),
+    /// The leader of group 0 is asked whether this gateway may execute the read.
+    Claim,
     /// Groups advance their time before they are read.
     Close(Closing),
     /// The groups are answering a lookup or a query.

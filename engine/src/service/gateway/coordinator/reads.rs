@@ -20,6 +20,7 @@ use shard::shard::reads::{self, CANCEL, IN_PROGRESS, PROBE};
 use crate::service::gateway::coordinator::client_request::{SubRequest, SubRequestState};
 use crate::service::gateway::coordinator::{ClientConnectionId, Coordinator, Effect};
 use crate::service::gateway::limits;
+use crate::service::gateway::origins::Origin;
 
 /// The bits that turn the id of a sub-request into the id of its probe or of its cancellation.
 const PROBE_BIT: u64 = 1 << 61;
@@ -72,13 +73,14 @@ pub(super) struct Reads {
     /// The sums of the windows and of the reserved bytes.
     windows: usize,
     bytes: usize,
-    /// The sum of the `request_bytes` of all reads.
+    /// The sum of the `request_bytes` of all reads, and of each origin's.
     request_bytes: usize,
+    request_bytes_of: FxHashMap<Origin, usize>,
     /// True if a read has ended since the waiting ones were last looked at.
     has_ended: bool,
     probed: BTreeMap<u64, Probed>,
-    /// The probes and cancellations that have not been sent yet.
-    outbox: Vec<Effect>,
+    /// The probes, the cancellations and the news of claims that have not been sent yet.
+    pub(super) outbox: Vec<Effect>,
 }
 
 impl Reads {
@@ -122,7 +124,13 @@ impl Coordinator {
     ) {
         let request = &self.in_flight[&id];
         let request_bytes = request.body.len() + unsent.len() * size_of::<SubRequest>();
-        if self.reads.request_bytes + request_bytes > limits::READ_REQUEST_BYTES_MAX
+        let origin = request.opened_by.origin;
+        let own = self
+            .reads
+            .request_bytes_of
+            .get(&origin)
+            .map_or(0, |own| *own);
+        if self.reads.request_bytes + own + request_bytes > limits::READ_REQUEST_BYTES_MAX
             && request_bytes > limits::READ_SMALL_BYTES
             && self.place.is_some()
         {
@@ -132,6 +140,9 @@ impl Coordinator {
             return;
         }
         self.reads.request_bytes += request_bytes;
+        self.reads
+            .request_bytes_of
+            .insert(origin, own + request_bytes);
         let costs = unsent
             .iter()
             .map(|(_, one)| ledger::ledger::query_cost(one.operation, &one.body).reply_bytes_max);
@@ -184,6 +195,11 @@ impl Coordinator {
             return;
         };
         self.reads.request_bytes -= read.request_bytes;
+        let origin = read.connection.origin;
+        match self.reads.request_bytes_of.get_mut(&origin) {
+            Some(own) if *own > read.request_bytes => *own -= read.request_bytes,
+            _ => _ = self.reads.request_bytes_of.remove(&origin),
+        }
         if read.window == 0 {
             return self.reads.waiting.retain(|other| *other != id);
         }
@@ -200,7 +216,7 @@ impl Coordinator {
         reads.has_ended = !reads.waiting.is_empty();
     }
 
-    /// Sends the pending probes and cancellations, and begins the waiting reads that now fit.
+    /// Sends the messages in the outbox, and begins the waiting reads that now fit.
     pub(super) fn continue_reads(&mut self, now: Time, out: &mut Vec<Effect>) {
         out.append(&mut self.reads.outbox);
         if !std::mem::take(&mut self.reads.has_ended) {

@@ -113,6 +113,11 @@ impl Roster {
         place.unwrap_or(self.present[0])
     }
 
+    /// Returns the indexes of the current members.
+    pub(super) fn members(&self) -> &[usize] {
+        &self.present
+    }
+
     /// Returns the indexes of the nodes that TigerBeetle clients can address, ordered by rank.
     fn ranks(&self) -> &[usize] {
         &self.present[..self.wanted.min(RANKS_MAX)]

@@ -18,6 +18,7 @@ use net::tigerbeetle::message::Reason;
 use raft::ids::{GroupId, Time};
 use shard::sessions::{self, Once};
 use shard::shard::orders::CORE;
+use shard::shard::reads::CLAIM;
 use transaction::address;
 use transaction::mutants::{Mutant, is_planted};
 use zerocopy::IntoBytes;
@@ -54,6 +55,9 @@ impl Coordinator {
         let is_abroad = from != 0;
         if !is_abroad && head.group == CORE {
             return self.roster.told(&body);
+        }
+        if !is_abroad && head.group == CLAIM {
+            return self.heard_about_claim(head, body, now, out);
         }
         if !is_abroad && self.heard_about_read(head, &body, now) {
             return;
@@ -187,7 +191,7 @@ impl Coordinator {
         }
     }
 
-    fn note_leader(&mut self, head: &ReplyHead) {
+    pub(super) fn note_leader(&mut self, head: &ReplyHead) {
         let Some(place) = self.roster.place_of_leader(head.leader) else {
             if head.status == Status::NotLeader {
                 self.leaders.remove(&head.group);
@@ -337,10 +341,14 @@ impl Coordinator {
     }
 
     fn effect(&self, id: u64, sub_request: &SubRequest, place: usize, now: Time) -> Effect {
+        let mut head = sub_request.head(id, now);
+        if self.is_claiming(sub_request.in_flight) {
+            head.group = CLAIM;
+        }
         Effect::Ask {
             place,
             core: self.core_of(sub_request.group),
-            head: sub_request.head(id, now),
+            head,
             body: sub_request.body.clone(),
             crc: sub_request.crc,
         }
@@ -452,6 +460,7 @@ impl Coordinator {
         }
         self.again(&late, now);
         self.probe_reads(now);
+        self.renew_claims(now);
     }
 
     fn again(&mut self, lost: &[u64], now: Time) {

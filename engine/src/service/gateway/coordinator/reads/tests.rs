@@ -35,7 +35,7 @@ const fn connection(place: u32) -> ClientConnectionId {
     ClientConnectionId {
         place,
         turn: 0,
-        origin: 0,
+        origin: place / 1_000,
     }
 }
 
@@ -208,7 +208,10 @@ fn a_flood_of_reads_leaves_room_for_writes_and_for_other_readers() {
 #[test]
 fn large_requests_to_read_never_stop_a_gateway_from_taking_others() {
     let mut rig = Rig::new(1);
-    rig.coordinator.place = Some(0);
+    // The gateway of a single node needs no claims.
+    let mut layout = rig.coordinator.layout.clone();
+    layout.nodes.truncate(1);
+    rig.coordinator = Coordinator::new(layout, 0, Arc::default());
     // A filter with the limit 0 takes room, but no group is asked for it.
     let mut filters = vec![AccountFilter::new_zeroed(); 8_000];
     filters[0].limit = 1.into();
@@ -216,9 +219,13 @@ fn large_requests_to_read_never_stop_a_gateway_from_taking_others() {
         rig.request((client as u32, client), GET_ACCOUNT_TRANSFERS, &filters);
         assert!(rig.coordinator.has_room());
     }
-    assert!((100..150).contains(&rig.asked(0).len()));
+    assert!((50..75).contains(&rig.asked(0).len()));
     rig.request((0, 300), GET_ACCOUNT_TRANSFERS, &filters[..1]);
     assert_eq!(rig.asked(0).len(), 1, "a small read");
+    rig.request((1_000, 301), GET_ACCOUNT_TRANSFERS, &filters);
+    assert_eq!(rig.asked(0).len(), 1, "a large read from another origin");
+    (0..=1_000).for_each(|place| rig.coordinator.gone(connection(place)));
+    assert!(rig.coordinator.reads.request_bytes_of.is_empty());
 }
 
 #[test]

@@ -1,0 +1,129 @@
+//! The claims by which gateways agree on which of them executes a read that reaches several.
+//!
+//! A gateway asks the leader of group 0 for the claim before it begins. While the read lasts, the
+//! gateway renews the claim at all nodes, so that the next leader knows it too.
+//!
+//! - A claim ends when it is released, when its gateway's connection closes, or when it has not
+//!   been renewed for [`CLAIM_NS`].
+//! - Claims are not replicated. A lost claim costs a second execution, and never a wrong answer.
+//! - A claim names the origin of its client, so a client that uses another's id suppresses nothing.
+
+use std::collections::BTreeMap;
+
+use net::request::{RequestHead, Status};
+use net::transport::ConnectionId;
+use raft::ids::Time;
+
+/// The time for which a claim lasts without being renewed, in nanoseconds.
+pub const CLAIM_NS: u64 = 2_000_000_000;
+/// The body of the answer if another gateway has the claim. Otherwise it is empty.
+pub const TAKEN: &[u8] = &[1];
+/// The maximum number of claims on a core. Further ones are granted, but not remembered.
+const CLAIMS_MAX: usize = 4096;
+
+/// The action that a gateway requests for the claim on the client and number in a request's head.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Action {
+    /// Take the claim, unless another gateway has it. Only the leader of group 0 decides this.
+    Take = 1,
+    /// Renew a claim that was granted.
+    Renew = 2,
+    /// Give the claim up.
+    Release = 3,
+}
+
+impl Action {
+    /// Returns the body of the request, for a client that has connected from this origin.
+    #[must_use]
+    pub fn body(self, origin: u32) -> Vec<u8> {
+        [&[self as u8][..], &origin.to_le_bytes()].concat()
+    }
+
+    fn parse(body: &[u8]) -> Option<(Self, u32)> {
+        let (first, origin) = body.split_first()?;
+        let mut all = [Self::Take, Self::Renew, Self::Release].into_iter();
+        let action = all.find(|action| *action as u8 == *first)?;
+        Some((action, u32::from_le_bytes(origin.try_into().ok()?)))
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Claim {
+    number: u64,
+    gateway: ConnectionId,
+    until: Time,
+}
+
+/// The claims that one core knows.
+#[derive(Debug, Default)]
+pub struct Claims {
+    /// The claim on the newest request of each client id and origin.
+    all: BTreeMap<(u128, u32), Claim>,
+}
+
+impl Claims {
+    /// Handles a gateway's request, and returns the body of the answer. `leads` is true if this
+    /// node leads group 0.
+    ///
+    /// # Errors
+    /// Returns `Malformed` for an invalid body, and `NotLeader` if another node has to decide.
+    pub fn request(
+        &mut self,
+        gateway: ConnectionId,
+        (head, body): (&RequestHead, &[u8]),
+        leads: bool,
+        now: Time,
+    ) -> Result<&'static [u8], Status> {
+        let (action, origin) = Action::parse(body).ok_or(Status::Malformed)?;
+        let (key, number) = ((head.client, origin), head.number);
+        let known = self.all.get(&key).filter(|claim| now < claim.until);
+        match (action, known.copied()) {
+            (Action::Take, _) if !leads => return Err(Status::NotLeader),
+            (_, Some(claim)) if claim.number > number => return Ok(TAKEN),
+            (Action::Take | Action::Release, Some(claim))
+                if claim.number == number && claim.gateway != gateway =>
+            {
+                return Ok(TAKEN);
+            }
+            (Action::Release, _) => _ = self.all.remove(&key),
+            (Action::Take | Action::Renew, _) => {
+                if self.all.len() >= CLAIMS_MAX {
+                    self.all.retain(|_, claim| now < claim.until);
+                }
+                if self.all.len() < CLAIMS_MAX || self.all.contains_key(&key) {
+                    let until = now.plus(CLAIM_NS);
+                    let claim = Claim {
+                        number,
+                        gateway,
+                        until,
+                    };
+                    self.all.insert(key, claim);
+                }
+            }
+        }
+        Ok(&[])
+    }
+
+    /// Ends the claims of a connection that was closed.
+    pub(crate) fn closed(&mut self, connection: ConnectionId) {
+        self.all.retain(|_, claim| claim.gateway != connection);
+    }
+}
+
+#[test]
+fn claims_are_bounded_and_lapsed_ones_make_room() {
+    let mut claims = Claims::default();
+    let mut take = |gateway, client, now| {
+        let head = RequestHead {
+            client,
+            ..RequestHead::default()
+        };
+        let request = (&head, &Action::Take.body(1)[..]);
+        claims.request(ConnectionId(gateway), request, true, Time(now)) == Ok(&[])
+    };
+    let beyond = CLAIMS_MAX as u128;
+    assert!((0..=beyond).all(|client| take(1, client, 0)));
+    assert!(!take(2, 0, 0) && take(2, beyond, 0));
+    assert!(take(1, beyond, CLAIM_NS) && !take(2, beyond, CLAIM_NS));
+}

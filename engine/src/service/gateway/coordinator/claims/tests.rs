@@ -1,0 +1,215 @@
+//! Tests three gateways that get copies of one read, with the real claims of three nodes.
+
+use std::sync::Arc;
+
+use ledger::filter::QueryFilter;
+use ledger::instruction::operation::{CLOSE_TIME, LOOKUP_ACCOUNTS, QUERY_TRANSFERS};
+use net::tigerbeetle::message::{Envelope, Request};
+use net::tigerbeetle::{Release, batches};
+use net::transport::ConnectionId;
+use shard::sessions::SESSION_OF;
+use shard::shard::reads::claims::Claims;
+use shard::shard::reads::{CANCEL, IN_PROGRESS, PROBE};
+use zerocopy::{FromZeros, IntoBytes};
+
+use super::*;
+use crate::config::{Layout, NodeAddress};
+
+const SESSION: u32 = 5;
+
+/// A cluster with two groups, whose reads last until the test ends them.
+#[derive(Default)]
+struct Cluster {
+    gateways: Vec<Coordinator>,
+    claims: [Claims; 3],
+    leader: usize,
+    /// True if the nodes are of a version without claims.
+    is_older: bool,
+    /// True if the cores no longer confirm that reads are in progress.
+    is_stuck: bool,
+    now: Time,
+    /// The sub-requests that have begun to read a group, each with its gateway.
+    begun: Vec<(usize, RequestHead)>,
+    /// The gateways that have replied.
+    replied: Vec<usize>,
+    questions: usize,
+}
+
+const fn connection(origin: u32) -> ClientConnectionId {
+    ClientConnectionId {
+        place: origin,
+        turn: 0,
+        origin,
+    }
+}
+
+impl Cluster {
+    fn new() -> Self {
+        let node = |id: u32| NodeAddress {
+            id,
+            address: ([127, 0, 0, 1], 4_000 + id as u16).into(),
+        };
+        let layout = Layout::new(1, (1..=3).map(node).collect(), 1, 2);
+        let gateway = |place| Coordinator::new(layout.clone(), place, Arc::default());
+        Self {
+            gateways: (0..3).map(gateway).collect(),
+            ..Self::default()
+        }
+    }
+
+    fn send(&mut self, gateway: usize, origin: u32, (number, operation): (u32, u8), body: Vec<u8>) {
+        // With this view, no gateway leaves the request to the leader's.
+        let envelope = Envelope {
+            cluster: 1,
+            view: u32::MAX,
+            release: Release::MAX,
+            replica: 0,
+        };
+        let request = Request {
+            parent: 0,
+            client: 7,
+            session: SESSION.into(),
+            timestamp: 0,
+            number,
+            operation,
+            latency: 0,
+            checksum: 0,
+        };
+        let (from, mut out) = (connection(origin), Vec::new());
+        self.gateways[gateway].request(from, envelope, request, body.into(), self.now, &mut out);
+        self.carry_out(gateway, out);
+    }
+
+    /// Sends an ascending query over both groups.
+    fn query(&mut self, gateway: usize, origin: u32, number: u32) {
+        let mut filter = QueryFilter::new_zeroed();
+        filter.limit = 1.into();
+        let mut body = filter.as_bytes().to_vec();
+        batches::close(&mut body, 0, &[1], size_of::<QueryFilter>());
+        self.send(gateway, origin, (number, QUERY_TRANSFERS), body);
+    }
+
+    fn carry_out(&mut self, gateway: usize, mut effects: Vec<Effect>) {
+        while !effects.is_empty() {
+            let Effect::Ask {
+                place, head, body, ..
+            } = effects.remove(0)
+            else {
+                self.replied.push(gateway);
+                continue;
+            };
+            self.questions += usize::from(head.group == CLAIM);
+            let (from, leads) = (ConnectionId(gateway as _), place == self.leader);
+            let answer = match (head.group, head.operation) {
+                (CLAIM, _) if self.is_older => Err(Status::UnknownGroup),
+                (CLAIM, _) => (self.claims[place].request(from, (&head, &body), leads, self.now))
+                    .map(<[u8]>::to_vec),
+                (PROBE, _) if !self.is_stuck => Ok(IN_PROGRESS.to_vec()),
+                (PROBE | CANCEL, _) => continue,
+                (_, SESSION_OF) => Ok(SESSION.to_le_bytes().to_vec()),
+                (_, CLOSE_TIME) => Ok((1 + self.now.0).to_le_bytes().to_vec()),
+                _ => {
+                    self.begun.push((gateway, head));
+                    continue;
+                }
+            };
+            let mut reply = head.reply(answer.clone().err().unwrap_or(Status::Ok));
+            reply.leader = self.leader as u32 + 1;
+            let body = answer.unwrap_or_default().into();
+            self.gateways[gateway].answer(0, &reply, body, self.now, &mut effects);
+        }
+    }
+
+    fn pass(&mut self, nanos: u64) {
+        for _ in 0..nanos / limits::SWEEP_NS {
+            self.now = self.now.plus(limits::SWEEP_NS);
+            for gateway in 0..3 {
+                let mut out = Vec::new();
+                self.gateways[gateway].sweep(self.now);
+                self.gateways[gateway].tick(false, self.now, &mut out);
+                self.carry_out(gateway, out);
+            }
+        }
+    }
+
+    /// Answers one of the sub-requests that have begun.
+    fn finish(&mut self, nth: usize) {
+        let ((gateway, head), mut out) = (self.begun[nth], Vec::new());
+        let reply = head.reply(Status::Ok);
+        self.gateways[gateway].answer(0, &reply, Bytes::new(), self.now, &mut out);
+        self.carry_out(gateway, out);
+    }
+
+    fn readers(&self) -> Vec<usize> {
+        self.begun.iter().map(|(gateway, _)| *gateway).collect()
+    }
+}
+
+#[test]
+fn a_read_that_is_repeated_at_every_gateway_is_begun_once() {
+    let mut cluster = Cluster::new();
+    let repeat = |cluster: &mut Cluster, nanos| {
+        for gateway in [1, 0, 2] {
+            cluster.query(gateway, 1, 1);
+        }
+        cluster.pass(nanos);
+        assert_eq!(cluster.readers(), [1, 1]);
+    };
+    repeat(&mut cluster, limits::SWEEP_NS);
+    for leader in [2, 1, 0] {
+        cluster.leader = leader;
+        repeat(&mut cluster, 2 * CLAIM_NS);
+    }
+    cluster.finish(0);
+    repeat(&mut cluster, 2 * CLAIM_NS);
+    cluster.finish(1);
+    cluster.query(2, 1, 1);
+    cluster.pass(2 * CLAIM_NS);
+    assert_eq!(
+        (cluster.readers(), &cluster.replied),
+        (vec![1, 1], &vec![1])
+    );
+    assert!(cluster.gateways.iter().all(|one| one.claims.is_empty()));
+    cluster.query(2, 1, 2);
+    assert_eq!(cluster.readers()[2..], [2, 2], "the next request");
+}
+
+#[test]
+fn another_gateway_takes_over_when_the_connection_or_the_execution_is_gone() {
+    let mut cluster = Cluster::new();
+    cluster.query(0, 1, 1);
+    cluster.gateways[0].gone(connection(1));
+    cluster.pass(limits::SWEEP_NS);
+    cluster.query(1, 1, 1);
+    // The reply may be lost with its connection.
+    (2..4).for_each(|nth| cluster.finish(nth));
+    cluster.gateways[1].gone(connection(1));
+    cluster.pass(limits::SWEEP_NS);
+    cluster.query(2, 1, 1);
+    assert_eq!(cluster.readers(), [0, 0, 1, 1, 2, 2]);
+    cluster.is_stuck = true;
+    cluster.pass(limits::PATIENCE_NS + CLAIM_NS);
+    cluster.query(0, 1, 1);
+    assert!(cluster.readers().ends_with(&[2, 0, 0]));
+}
+
+#[test]
+fn neither_a_client_with_the_same_id_nor_an_older_node_suppresses_a_read() {
+    for (is_older, origin) in [(false, 2), (true, 1)] {
+        let mut cluster = Cluster::new();
+        cluster.is_older = is_older;
+        cluster.query(0, origin, 9);
+        cluster.query(1, 1, 1);
+        assert_eq!(cluster.readers(), [0, 0, 1, 1]);
+    }
+}
+
+#[test]
+fn only_a_large_lookup_waits_for_a_claim() {
+    for (ids, questions) in [(512, 0), (600, 1)] {
+        let (mut cluster, mut body) = (Cluster::new(), vec![1; 16 * ids]);
+        batches::close(&mut body, 0, &[ids as u16], 16);
+        cluster.send(0, 1, (1, LOOKUP_ACCOUNTS), body);
+        assert_eq!((cluster.questions, cluster.begun.len()), (questions, 2));
+    }
+}
