@@ -28,7 +28,7 @@ const BELOW_THE_ENGINE: [&str; 10] = [
 const PLAN: [(&str, &[&str]); 16] = [
     ("wal", &[]),
     ("wal/sealed", &[]),
-    ("wal/cold", &[]),
+    ("wal/cold", &["wal"]),
     ("net", &[]),
     ("engine/raft", &[]),
     ("engine/rows", &[]),
