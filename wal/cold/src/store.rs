@@ -7,6 +7,7 @@
 //! - A listing may lack recent changes, so objects with known names are checked one by one.
 
 mod answer;
+mod folder;
 mod lock;
 pub mod memory;
 mod noted;

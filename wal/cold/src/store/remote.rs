@@ -33,6 +33,7 @@ use tokio::sync::OnceCell;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::answer::{self, Asked};
+use super::folder;
 use super::lock::Locks;
 use super::noted::{self, Noting};
 use super::settings::{self, Settings};
@@ -382,10 +383,7 @@ impl Backend {
                 Ok(Outcome::Length(listed.bytes, listed.written))
             }
             Task::List { prefix, after } => self.list(&prefix, &after).await,
-            Task::Delete { name } => match self.objects().delete(&self.path(&name)).await {
-                Ok(()) | Err(Error::NotFound { .. }) => Ok(Outcome::Done),
-                Err(error) => Err(error),
-            },
+            Task::Delete { name } => self.delete(&name).await,
             Task::Begin { .. } | Task::Part { .. } | Task::Complete { .. } | Task::Abort { .. } => {
                 self.in_parts(task).await
             }
@@ -526,7 +524,34 @@ impl Backend {
         }
     }
 
+    async fn delete(&self, name: &str) -> Result<Outcome, Error> {
+        let path = self.path(name);
+        match self.objects().delete(&path).await {
+            Ok(()) | Err(Error::NotFound { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        if let Self::Folder(files) = self {
+            folder::tidy(name, &files.path_to_filesystem(&path)?);
+        }
+        Ok(Outcome::Done)
+    }
+
     async fn list(&self, prefix: &str, after: &str) -> Result<Outcome, Error> {
+        let mut found = match self {
+            Self::Folder(files) => list_folder(files, &self.path(prefix), after).await?,
+            Self::Bucket(place) => self.list_bucket(place, prefix, after).await?,
+        };
+        let more = found.len() > LIST_MAX;
+        found.truncate(LIST_MAX);
+        Ok(Outcome::Listed(found, more))
+    }
+
+    async fn list_bucket(
+        &self,
+        place: &BucketClient,
+        prefix: &str,
+        after: &str,
+    ) -> Result<Vec<Listed>, Error> {
         let folder = self.path(prefix);
         let mut stream = if after.is_empty() {
             self.objects().list(Some(&folder))
@@ -535,21 +560,18 @@ impl Backend {
                 .list_with_offset(Some(&folder), &self.path(after))
         };
         // Most buckets list in name order. Any other listing must be read to its end and sorted.
-        let stops_early = matches!(self, Self::Bucket(place) if place.is_ordered);
         let mut found: Vec<Listed> = Vec::new();
         while let Some(meta) = stream.next().await {
             let listed = self.listed(&meta?);
             if listed.name.as_str() > after {
                 found.push(listed);
             }
-            if stops_early && found.len() > LIST_MAX {
+            if place.is_ordered && found.len() > LIST_MAX {
                 break;
             }
         }
         found.sort_unstable_by(|one, other| one.name.cmp(&other.name));
-        let more = found.len() > LIST_MAX;
-        found.truncate(LIST_MAX);
-        Ok(Outcome::Listed(found, more))
+        Ok(found)
     }
 
     fn listed(&self, meta: &ObjectMeta) -> Listed {
@@ -559,6 +581,24 @@ impl Backend {
             written: u64::try_from(meta.last_modified.timestamp()).unwrap_or(0),
         }
     }
+}
+
+async fn list_folder(
+    files: &LocalFileSystem,
+    prefix: &Path,
+    after: &str,
+) -> Result<Vec<Listed>, Error> {
+    // Only the path of a file can be asked for.
+    let mut directory = files.path_to_filesystem(&prefix.clone().join("file"))?;
+    directory.pop();
+    let prefix = String::from_iter(prefix.parts().map(|part| format!("{}/", part.as_ref())));
+    let (after, mut found) = (after.to_owned(), Vec::new());
+    let list = move || folder::list(&directory, &prefix, &after, &mut found).map(|()| found);
+    let listed = tokio::task::spawn_blocking(list).await?;
+    listed.map_err(|error| Error::Generic {
+        store: "folder",
+        source: Box::new(error),
+    })
 }
 
 fn open_folder(folder: &FolderPath) -> Result<LocalFileSystem, Error> {
