@@ -63,6 +63,13 @@ impl ObjectError {
         }
     }
 
+    /// Returns the name of the object.
+    #[must_use]
+    pub fn object(&self) -> &str {
+        let (Self::Missing(name) | Self::Damaged { name, .. } | Self::Store { name, .. }) = self;
+        name
+    }
+
     /// Returns true if the object itself is lost, so that trying again cannot help.
     #[must_use]
     pub const fn is_loss(&self) -> bool {

@@ -14,6 +14,8 @@ pub mod catalog;
 
 pub mod error;
 
+pub mod fuzz;
+
 pub mod moment;
 
 pub mod mutants;
@@ -28,3 +30,5 @@ pub mod retention;
 pub mod runner;
 
 pub mod state;
+
+pub mod verification;

@@ -11,7 +11,7 @@ use crate::error::ObjectError;
 use crate::name;
 use crate::runner::Store;
 
-const MAGIC: &[u8; 8] = b"QRTMOMT1";
+pub(crate) const MAGIC: &[u8; 8] = b"QRTMOMT1";
 
 /// The settings of the cluster that made a backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
@@ -50,6 +50,12 @@ pub struct Moment {
     /// One mark for each group of the cluster, in the order of the groups.
     pub marks: Vec<Mark>,
 }
+
+// The format depends on the workspace's rkyv features: little-endian, unaligned, 32-bit pointers.
+const _: () = assert!(size_of::<ArchivedSource>() == 28, "the archive's layout");
+const _: () = assert!(size_of::<ArchivedMark>() == 32, "the archive's layout");
+const _: () = assert!(size_of::<ArchivedMoment>() == 44, "the archive's layout");
+const _: () = assert!(align_of::<ArchivedMoment>() == 1, "the archive's layout");
 
 impl Moment {
     /// Returns the content of the moment's object.
@@ -94,7 +100,7 @@ impl StoredMoment {
         }
     }
 
-    /// Returns the archive.
+    /// Returns the archive. Validating it again takes constant time, since marks are only numbers.
     #[must_use]
     pub fn archive(&self) -> &ArchivedMoment {
         Moment::access(&self.0).expect("it was validated")

@@ -85,6 +85,24 @@ impl Store {
         }
     }
 
+    /// Checks an object as far as that is possible without its key.
+    ///
+    /// # Errors
+    /// Fails if the object is missing or damaged, or if the store fails.
+    pub async fn check_without_keys(&self, name: &str) -> Result<(), ObjectError> {
+        let check = |object: Bytes| {
+            let mut decoder = Decoder::without_key(read_head(&object)?, &object);
+            decoder.take(&object)?;
+            decoder.finish().map(drop)
+        };
+        match check(self.read(name).await?) {
+            Ok(()) => Ok(()),
+            Err(_) => {
+                check(self.read(name).await?).map_err(|error| ObjectError::damaged(name, error))
+            }
+        }
+    }
+
     async fn read(&self, name: &str) -> Result<Bytes, ObjectError> {
         let most = object_bytes(CONTENT_BYTES_MAX, cold::limits::WRAPPED_KEY_BYTES_MAX);
         let get = Task::Get {

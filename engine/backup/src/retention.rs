@@ -21,7 +21,7 @@ use cold::offload::Policy;
 use cold::store::{Outcome, Task};
 
 pub use self::moments::thin_moments;
-pub use self::states::thin_group;
+pub use self::states::{thin_group, thin_group_with_grace};
 use crate::catalog::{newest_moment, oldest_moment};
 use crate::error::ObjectError;
 use crate::moment::StoredMoment;

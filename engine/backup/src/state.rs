@@ -12,7 +12,7 @@ use crate::error::ObjectError;
 use crate::name::{self, Owner, StateName};
 use crate::runner::Store;
 
-const MAGIC: &[u8; 8] = b"QRTSTAT1";
+pub(crate) const MAGIC: &[u8; 8] = b"QRTSTAT1";
 
 /// The bytes of a file that one block holds at most.
 pub const BLOCK_BYTES: usize = 8 << 20;
@@ -69,6 +69,12 @@ pub struct State {
     /// The chapters, from number 0 on.
     pub chapters: Vec<File>,
 }
+
+// The format depends on the workspace's rkyv features: little-endian, unaligned, 32-bit pointers.
+const _: () = assert!(size_of::<ArchivedBlock>() == 41, "the archive's layout");
+const _: () = assert!(size_of::<ArchivedFile>() == 32, "the archive's layout");
+const _: () = assert!(size_of::<ArchivedState>() == 104, "the archive's layout");
+const _: () = assert!(align_of::<ArchivedState>() == 1, "the archive's layout");
 
 impl State {
     /// Returns the name under which the state is stored.
@@ -196,11 +202,14 @@ impl Block {
         if ContentHash::of(&content).0 != self.hash {
             return Err(ObjectError::damaged(&name, "it is not this block"));
         }
-        if self.stored_bytes == self.bytes {
-            return Ok(content);
+        let bytes = match self.stored_bytes == self.bytes {
+            true => Ok(content),
+            false => lz4_flex::decompress(&content, self.bytes as usize),
+        };
+        match bytes.map_err(|error| ObjectError::damaged(&name, error))? {
+            bytes if bytes.len() == self.bytes as usize => Ok(bytes),
+            _ => Err(ObjectError::damaged(&name, "it has another length")),
         }
-        let bytes = lz4_flex::decompress(&content, self.bytes as usize);
-        bytes.map_err(|error| ObjectError::damaged(&name, error))
     }
 }
 

@@ -9,3 +9,5 @@ mod history;
 mod objects;
 
 mod retention;
+
+mod verification;

@@ -1,15 +1,18 @@
 //! The names and formats of blocks, states and moments.
 
 use backup::error::ObjectError;
+use backup::fuzz;
 use backup::moment::{Mark, Moment, StoredMoment};
-use backup::name::{self, HOUR_NS, Owner};
+use backup::name::{self, HOUR_NS, Owner, StateName};
 use backup::runner::{InOrder, Runner};
 use backup::state::{self, Block, State, StoredState};
 use cold::key::FileKeeper;
+use cold::name::ContentHash;
 use cold::store::memory::Memory;
 use proptest::prelude::*;
 
 use crate::common::{EPOCH, finish};
+use crate::history::History;
 
 fn encrypted() -> Runner<Memory> {
     let keeper = FileKeeper::parse(&format!("first {}", "ab".repeat(32))).unwrap();
@@ -21,6 +24,43 @@ fn moment(time: u64) -> Moment {
     (moment.time, moment.marks) = (time, vec![Mark::default(); 2]);
     moment.marks[1].index = 7;
     moment
+}
+
+/// Returns a state whose snapshot and only chapter have one block each.
+fn state() -> State {
+    let mut history = History::new(1);
+    history.last[0] = 9;
+    history.blocks(0)
+}
+
+#[test]
+fn the_archives_have_the_documented_layout() {
+    let number =
+        |bytes: &[u8], at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().unwrap());
+    let list = |distance: i32, length: u32| [distance.to_le_bytes(), length.to_le_bytes()].concat();
+    let content = moment(EPOCH).encode();
+    assert_eq!(
+        (&content[..8], content.len()),
+        (&b"QRTMOMT1"[..], 8 + 2 * 32 + 44)
+    );
+    assert_eq!(
+        (number(&content, 8 + 32), number(&content, 72 + 28)),
+        (7, EPOCH)
+    );
+    assert_eq!(content[72 + 36..], list(-100, 2));
+    let (state, root) = (state(), 8 + 2 * 41 + 32);
+    let content = state.encode();
+    assert_eq!(
+        (&content[..8], content.len()),
+        (&b"QRTSTAT1"[..], root + 104)
+    );
+    assert_eq!(content[8..40], state.snapshot.blocks[0].hash);
+    let fields = [16, 32, 64].map(|at| number(&content, root + at));
+    assert_eq!(fields, [9, state.time, 4]);
+    assert_eq!(
+        content[root + 88..],
+        [list(-202, 1), list(-128, 1)].concat()
+    );
 }
 
 #[test]
@@ -92,15 +132,26 @@ proptest! {
     })]
 
     #[test]
-    fn a_changed_archive_is_refused_or_stays_within_its_bytes(at: prop::sample::Index, byte: u8) {
-        let (mut moment, mut state) = (moment(EPOCH).encode(), State::default().encode());
-        *at.get_mut(&mut moment) = byte;
-        *at.get_mut(&mut state) = byte;
-        if let Some(read) = Moment::access(&moment) {
-            prop_assert!(size_of_val(read.marks.as_slice()) < moment.len());
+    fn a_changed_archive_is_refused_or_survives_a_round_trip(at: prop::sample::Index, byte: u8) {
+        for mut content in [moment(EPOCH).encode(), state().encode()] {
+            prop_assert!(fuzz::archives(&content[8..]) > 0);
+            *at.get_mut(&mut content[8..]) = byte;
+            fuzz::archives(&content[8..]);
+            fuzz::archives(&content[at.index(content.len())..]);
         }
-        if let Some(read) = State::access(&state) {
-            prop_assert_eq!(read.snapshot.bytes, 0);
+    }
+
+    #[test]
+    fn a_name_has_one_meaning(time: u64, index: u64, at: prop::sample::Index, other in "[-+/0-9é]?") {
+        let state = StateName::new(1, index, time);
+        let block = name::block(1, Owner::Snapshot(index), &ContentHash([7; 32]), 0);
+        prop_assert_eq!(name::time_of_moment(&name::moment(time)), Some(time));
+        prop_assert_eq!(StateName::parse(1, &state.object()), Some(state));
+        prop_assert_eq!(name::index_of_block(1, &block), Some(index));
+        for mut text in [name::moment(time), state.object(), block] {
+            let at = at.index(text.len());
+            text.replace_range(at..=at, &other);
+            fuzz::names(&text);
         }
     }
 }

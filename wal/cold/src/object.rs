@@ -310,7 +310,8 @@ impl Decoder {
 
     /// Creates a decoder that verifies without a key. For an encrypted object, it checks only the
     /// length and the checksums.
-    pub(crate) fn without_key(headed: Headed, start: &[u8]) -> Self {
+    #[must_use]
+    pub fn without_key(headed: Headed, start: &[u8]) -> Self {
         Self::of(headed, start, None, false)
     }
 

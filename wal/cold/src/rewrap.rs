@@ -85,7 +85,7 @@ pub struct Objects {
     pub unreadable: Vec<String>,
 }
 
-/// Tries to unwrap the key of every segment object in the store.
+/// Tries to unwrap the key of every segment, state, block and moment in the store.
 ///
 /// # Errors
 /// Fails if the store or the key provider cannot be reached.
@@ -93,8 +93,8 @@ pub fn check(perform: Perform<'_>) -> Result<Objects, StoreError> {
     each_key(perform, &mut |_, _, _, _| Ok(()))
 }
 
-/// Stores the key of every segment object under the provider's newest key. If an object is locked
-/// beyond the Unix time `second`, its rewrapped key gets the same lock.
+/// Stores the key of every segment, state, block and moment under the provider's newest key. If an
+/// object is locked beyond the Unix time `second`, its rewrapped key gets the same lock.
 ///
 /// # Errors
 /// Fails if the store or the key provider cannot be reached or refuses a request.
@@ -150,18 +150,28 @@ fn past_edits(name: &str) -> String {
     }
 }
 
+/// The directories whose objects have an envelope, and so may have a key.
+const ENVELOPED: [&str; 5] = [
+    "/segments/",
+    "/moments/",
+    "/states/",
+    "/blocks/",
+    "/chapters/",
+];
+
 fn each_key(
     perform: Perform<'_>,
     visit: &mut impl FnMut(Perform<'_>, &str, &DataKey, &WrappedKey) -> Result<(), StoreError>,
 ) -> Result<Objects, StoreError> {
     let (mut objects, mut after) = (Objects::default(), String::new());
-    loop {
-        let prefix = "v1/".to_owned();
+    let mut prefixes = vec!["v2/", "v1/"];
+    while let Some(prefix) = prefixes.last() {
+        let prefix = (*prefix).to_owned();
         let Outcome::Listed(listed, has_more) = perform(Task::List { prefix, after })? else {
             return Err(StoreError::Unsupported);
         };
         let names = listed.iter().map(|object| &object.name);
-        for name in names.filter(|name| name.contains("/segments/")) {
+        for name in names.filter(|name| ENVELOPED.iter().any(|kind| name.contains(kind))) {
             let head = match perform(beginning(name, HEAD_BYTES_MAX)) {
                 Ok(Outcome::Bytes(start)) => read_head(&start),
                 // The object has expired or was merged since the listing.
@@ -181,9 +191,13 @@ fn each_key(
                 Err(error) => objects.unreadable.push(format!("{name}: {error}")),
             }
         }
-        match listed.last().filter(|_| has_more) {
-            Some(last) => after = past_edits(&last.name),
-            None => return Ok(objects),
-        }
+        after = match listed.last().filter(|_| has_more) {
+            Some(last) => past_edits(&last.name),
+            None => {
+                prefixes.pop();
+                String::new()
+            }
+        };
     }
+    Ok(objects)
 }

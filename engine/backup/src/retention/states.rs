@@ -45,6 +45,19 @@ fn interval(age: u64, policy: Policy) -> u64 {
 /// # Errors
 /// Fails if the store fails. It can be repeated at any time.
 pub async fn thin_group(store: &Store, group: u64, policy: Policy) -> Result<u64, ObjectError> {
+    thin_group_with_grace(store, group, policy, GRACE).await
+}
+
+/// Works like [`thin_group`], but spares blocks for `grace` seconds instead of [`GRACE`].
+///
+/// # Errors
+/// Fails if the store fails. It can be repeated at any time.
+pub async fn thin_group_with_grace(
+    store: &Store,
+    group: u64,
+    policy: Policy,
+    grace: u64,
+) -> Result<u64, ObjectError> {
     let (horizon, lost) = (horizon(store, policy).await?, BTreeSet::new());
     let mut objects = GroupObjects::new(store, &lost, group);
     let states = objects.states().await?;
@@ -79,7 +92,7 @@ pub async fn thin_group(store: &Store, group: u64, policy: Policy) -> Result<u64
             kept.push(state);
         }
     }
-    remove_blocks(store, group, &kept, policy).await?;
+    remove_blocks(store, group, &kept, policy, grace).await?;
     Ok(expires_upto)
 }
 
@@ -109,6 +122,7 @@ async fn remove_blocks(
     group: u64,
     states: &[StateName],
     policy: Policy,
+    grace: u64,
 ) -> Result<(), ObjectError> {
     let Some(newest) = states.last() else {
         return Ok(());
@@ -117,7 +131,7 @@ async fn remove_blocks(
     for block in store.list_all(&name::blocks_of(group)).await? {
         if let Some(index) = name::index_of_block(group, &block.name)
             && index < newest.index
-            && block.written.saturating_add(GRACE) < now
+            && block.written.saturating_add(grace) < now
         {
             by_index.entry(index).or_default().push(block);
         }
@@ -126,7 +140,8 @@ async fn remove_blocks(
     for (index, mut blocks) in by_index {
         for state in states.iter().filter(|state| state.index == index) {
             // Stray blocks at the index of a state are rare, so its table is read only for a day.
-            if blocks.iter().all(|block| block.written + 2 * GRACE < now) {
+            let day_ago = now.saturating_sub(DAY / SECOND);
+            if blocks.iter().all(|block| block.written + grace < day_ago) {
                 blocks.clear();
                 break;
             }

@@ -1,0 +1,56 @@
+//! Entry points for fuzz targets and property tests, which run this crate's parsers on arbitrary
+//! input. No input may make a parser panic.
+
+use rkyv::rancor::Failure;
+
+use crate::moment::{self, Moment};
+use crate::name::{self, StateName};
+use crate::state::{self, State};
+
+/// Parses the bytes as the archive of a moment and of a state, and checks that valid ones survive a
+/// round trip. Returns the number of parsers that accepted them.
+///
+/// # Panics
+/// Panics if a check fails.
+pub fn archives(archive: &[u8]) -> usize {
+    let mut accepted = 0;
+    if let Some(read) = Moment::access(&[&moment::MAGIC[..], archive].concat()) {
+        let moment = rkyv::deserialize::<Moment, Failure>(read).expect("it was validated");
+        let content = moment.encode();
+        let again = Moment::access(&content).map(rkyv::deserialize::<Moment, Failure>);
+        assert_eq!(again, Some(Ok(moment)));
+        accepted += 1;
+    }
+    if let Some(read) = State::access(&[&state::MAGIC[..], archive].concat()) {
+        let state = rkyv::deserialize::<State, Failure>(read).expect("it was validated");
+        for (owner, block) in read.blocks() {
+            assert!(block.bytes as usize <= state::BLOCK_BYTES);
+            names(&block.object(state.group, owner));
+        }
+        let content = state.encode();
+        let again = State::access(&content).map(rkyv::deserialize::<State, Failure>);
+        assert_eq!(again, Some(Ok(state)));
+        accepted += 1;
+    }
+    accepted
+}
+
+/// Parses a text as the name of an object and as the end of one, and checks that an accepted name
+/// is the only one with its meaning.
+///
+/// # Panics
+/// Panics if a check fails.
+pub fn names(text: &str) {
+    for prefix in ["", name::MOMENTS, &name::states_of(1), &name::blocks_of(1)] {
+        let text = [prefix, text].concat();
+        if let Some(time) = name::time_of_moment(&text) {
+            assert_eq!(name::moment(time), text);
+        }
+        if let Some(state) = StateName::parse(1, &text) {
+            assert_eq!(state.object(), text);
+        }
+        if let Some(index) = name::index_of_block(1, &text) {
+            assert!(text.starts_with(&format!("{}{index:020}-", name::blocks_of(1))));
+        }
+    }
+}
