@@ -162,6 +162,12 @@ impl Resolver {
         home.is_some_and(|home| open.since.get() < self.now.saturating_sub(home.patience_ns))
     }
 
+    /// Returns whether a group's address is in the resolver's own cluster.
+    fn is_local(&self, group: u64) -> bool {
+        let cluster = address::cluster(group);
+        cluster == 0 || self.home.is_some_and(|home| home.cluster == cluster)
+    }
+
     /// Returns one answer for each transaction that was asked about, or `None` where the reply was
     /// missing or invalid.
     fn ends<B: AsRef<[u8]>>(&self, answers: &[B]) -> Vec<Option<Answer>> {
@@ -215,7 +221,7 @@ impl Resolver {
                     let decided = decided.filter(|end| !(is_unknown(end) && self.is_in_doubt(one)));
                     match at_gates.get(&one.number) {
                         Some((gate, end)) => self.follow_either(one, decided, (gate.get(), *end)),
-                        None => follow(one, &decided?),
+                        None => follow(one, &decided?, self.is_local(one.first_group.get())),
                     }
                 });
                 // The round's last request applies the outcomes in the local group.
@@ -276,8 +282,8 @@ impl Resolver {
     ) -> Option<Resolve> {
         // A gate that has lost the transaction in a restore says nothing about the decision.
         let at_gate = at_gate.filter(|end| end.state.get() != State::Unknown as u32);
-        let ends = [decided, at_gate].into_iter().flatten();
-        let follows = ends.filter_map(|end| follow(open, &end));
+        let ends = [(decided, open.first_group.get()), (at_gate, gate)].into_iter();
+        let follows = ends.filter_map(|(end, from)| follow(open, &end?, self.is_local(from)));
         let is_own =
             |home: Home| address::of(home.cluster.into(), address::group(self.group)) == gate;
         let withdrawal = self
@@ -303,13 +309,13 @@ fn is_across(open: &OpenTransaction) -> bool {
 
 /// Returns the request that applies the decider's answer in the local group, or `None` if the
 /// transaction is undecided.
-fn follow(open: &OpenTransaction, end: &Answer) -> Option<Resolve> {
+fn follow(open: &OpenTransaction, end: &Answer, is_local: bool) -> Option<Resolve> {
     let reason = (end.event.get(), end.status.get());
     let is_across = is_across(open);
     match State::from_number(end.state.get())? {
         State::Posted => Some(Resolve {
             // Other regions must not advance the clock of this one.
-            after: if is_across { 0.into() } else { end.timestamp },
+            after: if is_local { end.timestamp } else { 0.into() },
             ..resolve(open, None).with_fingerprint(end.first_group.get())
         }),
         State::Void => Some(resolve(open, Some(reason))),
