@@ -11,6 +11,7 @@
 //! simulator runs the same code as a node.
 
 pub mod catalog;
+pub mod cut;
 
 pub mod error;
 

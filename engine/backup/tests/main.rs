@@ -5,6 +5,7 @@ mod catalog;
 mod common;
 
 mod history;
+mod cut;
 
 mod objects;
 

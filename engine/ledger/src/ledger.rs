@@ -6,9 +6,12 @@
 //!   that expires uses one timestamp, and then each event uses one, whether it succeeds or fails.
 //!   Timestamps therefore increase strictly over the entire log, whatever the leaders' clocks do.
 //! - From [`LANES_LEVEL`] on, a group uses only the timestamps of its lane.
+//! - From [`BACKUP_LEVEL`] on, a request to reserve or resolve is executed only by a command that
+//!   starts after the timestamp that the request has seen. Until then it is answered "busy".
 //! - A command that cannot be parsed changes nothing and has an empty reply. `admit` keeps such
 //!   commands out of the log, but a replica must not stop if one gets in anyway.
 
+mod marks;
 mod reads;
 
 use std::collections::VecDeque;
@@ -17,8 +20,8 @@ use std::sync::{Arc, OnceLock};
 use raft::ids::Index;
 use raft::sender::Sender;
 use raft::state_machine::{
-    Admission, ChapterBytes, ChapterWork, Command, Handover, QueryCost, QuerySlice, Refusal,
-    RestoreError, StateMachine, TableFill,
+    Admission, BackupMark, ChapterBytes, ChapterWork, Command, Handover, QueryCost, QuerySlice,
+    Refusal, RestoreError, StateMachine, TableFill,
 };
 use rows::widest;
 use zerocopy::{FromBytes, IntoBytes};
@@ -42,11 +45,12 @@ use crate::persist::snapshot::{Clock, Snapshot};
 use crate::query::audit::{Audit, Totals};
 use crate::records::account::Account;
 use crate::records::limits::{
-    AHEAD_MAX, COMMAND_TIME_MAX, CREDIT_LIMITS_LEVEL, LANES_LEVEL, LONG_BOOKS_LEVEL, Limits,
-    LimitsError, PACKING_LEVEL, SAFE_RETRIES_LEVEL, SPARSE_LEVEL, TRANSACTIONS_LEVEL,
+    AHEAD_MAX, BACKUP_LEVEL, COMMAND_TIME_MAX, CREDIT_LIMITS_LEVEL, LANES_LEVEL, LONG_BOOKS_LEVEL,
+    Limits, LimitsError, PACKING_LEVEL, SAFE_RETRIES_LEVEL, SPARSE_LEVEL, TRANSACTIONS_LEVEL,
 };
+use crate::records::mark::Marks;
 use crate::records::mutants::{Mutant, is_planted};
-use crate::records::transaction::addresses_a_gate;
+use crate::records::transaction::{Answer, State, addresses_a_gate};
 use crate::records::transfer::Transfer;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
@@ -83,6 +87,7 @@ pub struct Ledger {
     prefaulted: Option<ChunkSource>,
     /// The limits to which the tables grow automatically; see [`Self::grow_to`].
     growth: Option<TableRows>,
+    marks: Marks,
 }
 
 impl Ledger {
@@ -130,6 +135,7 @@ impl Ledger {
             source: None,
             prefaulted: None,
             growth: None,
+            marks: Marks::default(),
         }
     }
 
@@ -238,8 +244,8 @@ impl Ledger {
         times.after(expired)
     }
 
-    fn write(&mut self, request: &Write<'_>, time: u64, reply: &mut Vec<u8>) {
-        let start = reply.len();
+    fn write(&mut self, request: &Write<'_>, command: Command<'_>, reply: &mut Vec<u8>) {
+        let (start, time) = (reply.len(), after(request, command.time));
         match request {
             Write::Pulse(()) => {
                 self.begin(time);
@@ -272,23 +278,19 @@ impl Ledger {
                 self.took(times, events.len());
             }
             Write::Reserve(asked) => {
-                let seen = asked.iter().map(|(head, _)| head.after.get()).max();
-                let mut transacting = self.transacting(seen, time);
-                for (head, own) in asked {
-                    reply.extend_from_slice(transacting.reserve(head, own).as_bytes());
-                }
-                let at = transacting.at.first;
-                self.timestamp = self.timestamp.max(at - 1);
+                let seen = asked.iter().map(|(head, _)| head.after.get());
+                self.transact(seen, time, reply, |transacting, at| {
+                    transacting.reserve(asked[at].0, asked[at].1)
+                });
             }
             Write::Resolve(asked) => {
-                let seen = asked.iter().map(|one| one.after.get()).max();
-                let mut transacting = self.transacting(seen, time);
-                for one in *asked {
-                    reply.extend_from_slice(transacting.resolve(one).as_bytes());
-                }
-                let at = transacting.at.first;
-                self.timestamp = self.timestamp.max(at - 1);
+                let seen = asked.iter().map(|one| one.after.get());
+                self.transact(seen, time, reply, |transacting, at| {
+                    transacting.resolve(&asked[at])
+                });
             }
+            Write::MarkMoment(_) if self.level() < BACKUP_LEVEL => {}
+            Write::MarkMoment(body) => self.mark(body.get() & 1 == 1, command, reply),
             Write::RaiseLimits(asked) => {
                 asked.iter().for_each(|most| self.books.raise_limits(most));
                 reply.extend_from_slice(self.books.capacity().as_bytes());
@@ -298,10 +300,10 @@ impl Ledger {
                     marked.iter().for_each(|one| self.books.partners.mark(one));
                 }
             }
-            Write::CloseTime(seen) => {
+            Write::CloseTime(_) => {
                 // Advance the clock past every timestamp that the caller has seen, and reply with
                 // the new time.
-                self.timestamp = self.begin(after(seen.get(), time)).first;
+                self.timestamp = self.begin(time).first;
                 reply.extend_from_slice(&self.timestamp.to_le_bytes());
             }
         }
@@ -316,16 +318,33 @@ impl Ledger {
         }
     }
 
-    /// Starts a command that reserves or resolves cross-group transactions. `seen` is the latest
-    /// timestamp that its senders have seen.
-    fn transacting(&mut self, seen: Option<u64>, time: u64) -> Transacting<'_> {
-        let at = self.begin(after(seen.unwrap_or(0), time));
-        Transacting {
+    /// Executes a command that reserves or resolves cross-group transactions. `seen` has the latest
+    /// timestamp that each request has seen, and `execute` gets the request's position.
+    fn transact(
+        &mut self,
+        seen: impl Iterator<Item = u64>,
+        time: u64,
+        reply: &mut Vec<u8>,
+        mut execute: impl FnMut(&mut Transacting<'_>, usize) -> Answer,
+    ) {
+        // A restore takes or leaves a whole command by its start, which is before its expiries.
+        let start = time.min(COMMAND_TIME_MAX).max(self.timestamp + 1);
+        let keeps_order = self.level() >= BACKUP_LEVEL;
+        let at = self.begin(time);
+        let mut transacting = Transacting {
             books: &mut self.books,
             digest: &mut self.digest,
             undo_log: &mut self.undo_log,
             at,
+        };
+        for (place, seen) in seen.enumerate() {
+            let answer = match keeps_order && seen >= start {
+                true => Answer::new(State::Busy, transacting.at.first),
+                false => execute(&mut transacting, place),
+            };
+            reply.extend_from_slice(answer.as_bytes());
         }
+        self.timestamp = self.timestamp.max(transacting.at.first - 1);
     }
 
     /// Returns the next chapter after those in progress, if its rows are complete and the chapters
@@ -428,13 +447,17 @@ fn demands(request: &Write<'_>) -> (u8, bool) {
         Write::MarkPartnerPayments(_) => (SAFE_RETRIES_LEVEL, false),
         Write::Reserve(_) | Write::Resolve(_) | Write::CloseTime(_) => (TRANSACTIONS_LEVEL, true),
         Write::SetCreditLimits(_) => (CREDIT_LIMITS_LEVEL, true),
+        Write::MarkMoment(_) => (BACKUP_LEVEL, false),
         Write::RaiseLimits(_) => (LONG_BOOKS_LEVEL, false),
     }
 }
 
-/// Returns the time for a command. It is later than the timestamp `seen`, unless that is more than
-/// `AHEAD_MAX` ahead of the leader's clock.
-fn after(seen: u64, time: u64) -> u64 {
+/// Returns the time for a command. It is later than the timestamps that the request has seen,
+/// unless those are more than `AHEAD_MAX` ahead of the leader's clock.
+fn after(request: &Write<'_>, time: u64) -> u64 {
+    let Some(seen) = crate::seen::latest(request) else {
+        return time;
+    };
     let after = seen.saturating_add(1).min(time.saturating_add(AHEAD_MAX));
     time.max(after)
 }
@@ -469,7 +492,10 @@ impl StateMachine for Ledger {
     }
 
     fn is_early(&self, sender: Sender, operation: u8, payload: &[u8]) -> bool {
-        crate::seen::is_early(sender, self.lane(), operation, payload)
+        let (lane, last) = (self.lane(), self.timestamp);
+        crate::seen::is_early(sender, lane, operation, payload)
+            || self.level() >= BACKUP_LEVEL
+                && crate::seen::would_lose_order(sender, lane, last, operation, payload)
     }
 
     fn has_room(&self, operation: u8, events: &[u8]) -> bool {
@@ -518,7 +544,7 @@ impl StateMachine for Ledger {
 
     fn apply(&mut self, command: Command<'_>, reply: &mut Vec<u8>) {
         match Request::parse(command.operation, command.payload) {
-            Ok(Request::Write(request)) => self.write(&request, command.time, reply),
+            Ok(Request::Write(request)) => self.write_and_note(&request, command, reply),
             Ok(Request::Read(request)) => self.read(&request, command.payload, reply),
             Err(_) => {}
         }
@@ -601,6 +627,10 @@ impl StateMachine for Ledger {
 
     fn time(&self) -> u64 {
         self.timestamp.saturating_sub(self.lane().lead())
+    }
+
+    fn backup_mark(&self) -> Option<BackupMark> {
+        self.newest_mark()
     }
 
     fn is_unfinished(&self) -> bool {

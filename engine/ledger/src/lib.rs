@@ -35,6 +35,7 @@ pub use crate::execute::{capacity, imported};
 pub use crate::memory::id_index;
 pub use crate::persist::snapshot;
 pub use crate::query::audit;
+pub use crate::records::mark;
 #[cfg(feature = "mutants")]
 pub use crate::records::mutants;
 pub use crate::records::{

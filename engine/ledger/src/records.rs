@@ -7,6 +7,7 @@ pub mod change;
 pub mod credit_limit;
 pub mod filter;
 pub mod limits;
+pub mod mark;
 #[cfg(feature = "mutants")]
 pub mod mutants;
 #[cfg(not(feature = "mutants"))]

@@ -5,11 +5,14 @@
 //! - A sender that only reads does not advance the time at all.
 //! - A request to close the time a little beyond those limits waits. Lowering its timestamp would
 //!   end its query before writes that were acknowledged.
+//! - From level 5 on, a request to reserve or resolve waits too. Lowering its timestamp could put a
+//!   post before its decision, and a restore could then halve the chain.
 
 use raft::sender::Sender;
 use zerocopy::IntoBytes;
 
 use crate::instruction::operation::{CLOSE_TIME, RESERVE, RESOLVE};
+use crate::instruction::{Request, Write};
 use crate::records::transaction::{Framed, Reserve, Reserves, Resolve, Resolves, Seen};
 use crate::tables::lane::Lane;
 
@@ -25,6 +28,32 @@ pub(crate) fn is_early(sender: Sender, lane: Lane, operation: u8, body: &[u8]) -
             let latest = sender.latest_time.saturating_add(lead);
             (1..=WAIT_NS_MAX).contains(&seen.get().saturating_sub(latest))
         })
+}
+
+/// Returns the latest timestamp that a request has seen, if its operation has such timestamps.
+pub(crate) fn latest(request: &Write<'_>) -> Option<u64> {
+    match request {
+        Write::Reserve(asked) => asked.iter().map(|(head, _)| head.after.get()).max(),
+        Write::Resolve(asked) => asked.iter().map(|one| one.after.get()).max(),
+        Write::CloseTime(seen) => Some(seen.get()),
+        _ => None,
+    }
+}
+
+/// Returns whether a request to reserve or resolve could start before a timestamp that it has seen,
+/// once [`confine`] has lowered that. `last` is the ledger's last timestamp.
+#[inline]
+pub(crate) fn would_lose_order(
+    sender: Sender,
+    lane: Lane,
+    last: u64,
+    operation: u8,
+    body: &[u8],
+) -> bool {
+    let reached = sender.latest_time.saturating_add(lane.lead()).max(last);
+    matches!(operation, RESERVE | RESOLVE)
+        && matches!(Request::parse(operation, body),
+            Ok(Request::Write(request)) if latest(&request) > Some(reached))
 }
 
 /// Returns the body with its timestamps limited to what the sender can have seen, or `None` if the

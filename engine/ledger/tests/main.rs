@@ -19,6 +19,7 @@ mod imports;
 mod lanes;
 mod limits;
 mod machine;
+mod marks;
 mod memory;
 mod periods;
 mod queries;

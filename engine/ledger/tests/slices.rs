@@ -306,7 +306,7 @@ fn every_read_answers_as_of_one_moment_while_the_books_change() {
     }
     let at_once = [op::GET_LIMITS, op::GET_RESERVED, op::GET_PARTNER_PAYMENTS];
     for row in operations() {
-        let is_sliced = !at_once.contains(&row.number);
+        let is_sliced = !at_once.contains(&row.number) && row.number != op::GET_MARKS;
         assert_eq!(disturbed[&row.number] > 0, is_sliced, "{}", row.name);
     }
 }

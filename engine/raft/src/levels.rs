@@ -30,6 +30,8 @@ pub const SPARSE_LEVEL: u8 = 4;
 pub const SAFE_RETRIES_LEVEL: u8 = 5;
 /// The first level at which a group's manifest in the object store may have pages.
 pub const MANIFEST_PAGES_LEVEL: u8 = 5;
+/// The first level at which a group accepts the marks of a backup.
+pub const BACKUP_LEVEL: u8 = 5;
 /// The first level whose nodes can compare their logs, as an accepted loss requires.
 pub const COMPARISONS_LEVEL: u8 = 5;
 /// The first level at which the sessions of ledger clients belong to their certificates.

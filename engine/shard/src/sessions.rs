@@ -28,6 +28,7 @@
 //!   used one of the origin that has the most sessions.
 
 pub mod origins;
+mod preview;
 pub mod snapshot;
 pub mod table;
 

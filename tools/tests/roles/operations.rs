@@ -119,7 +119,7 @@ fn bodies(row: &Operation) -> Vec<Vec<u8>> {
         CREATE_TRANSFERS => Some(imported.as_bytes().to_vec()),
         RESERVE => Some([reserve.as_bytes(), imported.as_bytes()].concat()),
         RESOLVE | GET_TRANSACTION_STATES => Some(resolve.as_bytes().to_vec()),
-        CLOSE_TIME => Some(FUTURE.to_le_bytes().to_vec()),
+        CLOSE_TIME | MARK_MOMENT => Some(FUTURE.to_le_bytes().to_vec()),
         GET_OPEN_TRANSACTIONS => Some(OpenFilter::default().as_bytes().to_vec()),
         _ => None,
     };

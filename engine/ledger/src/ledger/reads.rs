@@ -69,6 +69,7 @@ impl Ledger {
             Read::LookupPayments(_) => payments::lookup(books),
             Read::GetCreditLimits(filter) => credit_limits::of_account(books, filter),
             Read::Audit(()) => audit::begin(books, self.timestamp, self.digest()),
+            Read::GetMarks(()) => known(self.marks().as_bytes().to_vec()),
             Read::GetLimits(()) => known(books.capacity().as_bytes().to_vec()),
             Read::GetPartnerPayments(()) => {
                 let payments: Vec<_> = books.partners.reply().copied().collect();

@@ -45,6 +45,8 @@ macro_rules! operation_table {
                 /// All later events of the group have greater timestamps. An auditor's timestamp is
                 /// ignored.
                 207 CLOSE_TIME CloseTime {Seen} => (U64) {} by [Client Auditor];
+                /// Closes the group's time, and has its log uploaded for a backup.
+                224 MARK_MOMENT MarkMoment {MarkBody} => (Marked) {} by [];
                 /// Sets the credit limits of accounts.
                 208 SET_CREDIT_LIMITS SetCreditLimits [CreditLimit; EVENTS_MAX] => (CreateResult)
                     {set_credit_limits, quorate_set_credit_limits} by [Client] once [248 249];
@@ -96,6 +98,8 @@ macro_rules! operation_table {
                 /// Returns the transfers that match a filter and a range of amounts.
                 210 FIND_TRANSFERS FindTransfers (TransferFilter) => (Transfer)
                     {find_transfers, quorate_find_transfers} by [Client Auditor];
+                /// Returns the group's newest mark for a backup, and its changes since then.
+                225 GET_MARKS GetMarks () => (Marks) {} by [];
                 /// Returns the usage and the limits of the group's tables.
                 212 GET_LIMITS GetLimits () => (Capacity) {} by [Client Auditor Operator];
                 /// Returns, for each given cluster, the number of open reservations of the

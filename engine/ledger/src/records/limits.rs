@@ -5,10 +5,10 @@
 //!   they determine when an event is refused as "full".
 //! - Limits bound the use of memory, but no memory is allocated in advance.
 
-pub(crate) use raft::levels::{CREDIT_LIMITS_LEVEL, TRANSACTIONS_LEVEL};
 pub use raft::levels::{
-    LANES_LEVEL, LONG_BOOKS_LEVEL, PACKING_LEVEL, SAFE_RETRIES_LEVEL, SPARSE_LEVEL,
+    BACKUP_LEVEL, LANES_LEVEL, LONG_BOOKS_LEVEL, PACKING_LEVEL, SAFE_RETRIES_LEVEL, SPARSE_LEVEL,
 };
+pub(crate) use raft::levels::{CREDIT_LIMITS_LEVEL, TRANSACTIONS_LEVEL};
 use thiserror::Error;
 
 /// The maximum number of events or ids in one request. This many 128-byte events fit into a message

@@ -118,8 +118,9 @@ pub(crate) const fn is_first(reservation: u128) -> bool {
 pub struct Reserve {
     /// The transaction's number, whose lowest 19 bits are zero.
     pub number: U128,
-    /// The latest timestamp that the client has seen. The reservations get later timestamps, unless
-    /// it is more than a second ahead of the leader's clock.
+    /// The latest timestamp that the client has seen. The reservations get later timestamps. While
+    /// it is more than a second ahead of the leader's clock, the answer is "busy"; below level 5
+    /// they get earlier timestamps instead.
     pub after: U64,
     /// The address of the group that decides the transaction's outcome.
     pub first_group: U64,

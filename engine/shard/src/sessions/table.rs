@@ -183,6 +183,18 @@ impl Table {
         }
     }
 
+    /// Returns whether [`Self::find`] would return `New`.
+    pub(crate) fn is_new(&self, asked: &Asked) -> bool {
+        let Some([session, request, _]) = self.session_of(asked.client) else {
+            let forgotten = asked.session <= self.floor_of(asked.origin);
+            return !(self.registers || forgotten || asked.client == 0 || asked.request == 0);
+        };
+        match asked.session == session {
+            true => asked.request > request,
+            false => asked.session > session && !self.registers,
+        }
+    }
+
     /// Stores a client's last request and the reply to it.
     pub fn keep(&mut self, client: u128, request: u32, index: u64, reply: &[u8]) {
         assert!(

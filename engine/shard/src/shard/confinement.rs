@@ -31,6 +31,7 @@ use crate::operations::{REGISTER, RESERVED, SESSION_OF};
 use crate::sessions::{Outcome, Verdict, origins};
 use crate::shard::Shard;
 use crate::shard::allowances::Rate;
+use crate::shard::time::APART_NS;
 use crate::turn::receive;
 use crate::turn::reply::Position;
 
@@ -125,6 +126,14 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let replica = &mut self.groups.replicas[slot];
         let fastest = wall.saturating_add(self.cluster.time.fastest_peer(now, wall));
         let own = replica.entry_time(now, wall);
+        // While the groups are far ahead of the clocks, each learns of the others' time only once a
+        // second. Without this allowance, every chain would wait for the group that is behind.
+        let is_ahead = own > wall.saturating_add(APART_NS);
+        let fastest = if is_ahead {
+            own.saturating_add(APART_NS)
+        } else {
+            fastest
+        };
         let latest_time = if only_reads { own } else { own.max(fastest) };
         let sender = Sender::new(origins::hash(&holder), only_reads, latest_time);
         if replica

@@ -24,7 +24,7 @@ use crate::shard::Shard;
 
 /// The nanoseconds by which a group's time may be ahead of the wall clock before the other groups
 /// adopt it. The ledger's requests compensate for a smaller difference themselves.
-const APART_NS: u64 = 1_000_000_000;
+pub(super) const APART_NS: u64 = 1_000_000_000;
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// Sets the variable through which the cores of a node share the latest timestamp of any group.

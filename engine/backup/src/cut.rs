@@ -1,0 +1,26 @@
+//! The rule that decides which entries of a group's log belong to a time.
+//!
+//! A group's part of the time T ends before the first entry whose [`first_timestamp`] is above T.
+//! The ledger begins a decision after its reservations and a post after its decision, so the parts
+//! of all groups contain no effect without its cause.
+
+use ledger::Ledger;
+use raft::state_machine::{Asker, Command};
+use shard::sessions::Sessions;
+
+/// Returns the first timestamp that an entry would take if it were applied next, or 0 if it would
+/// take none.
+///
+/// An entry without a timestamp, such as a repeated request, must not end a group's part. It does
+/// not advance the ledger's clock, so a leader with a slower clock may have followed it with
+/// entries that belong to the part.
+#[must_use]
+pub fn first_timestamp(machine: &Sessions<Ledger>, asker: Asker, command: Command<'_>) -> u64 {
+    let mut first = 0;
+    machine.preview(asker, command, |operation, payload| {
+        if first == 0 {
+            first = (machine.inner()).first_timestamp(command.time, operation, payload);
+        }
+    });
+    first
+}

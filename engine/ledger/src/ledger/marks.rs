@@ -1,0 +1,104 @@
+//! The ledger's part in a backup: it remembers marks and changes, and says when a command begins.
+//!
+//! The memory of marks is in no snapshot or digest, and no write's reply depends on it.
+
+use raft::ids::Index;
+use raft::state_machine::{BackupMark, Command, StateMachine};
+use zerocopy::IntoBytes;
+
+use crate::instruction::{Request, Write};
+use crate::ledger::{Ledger, after};
+use crate::records::limits::{BACKUP_LEVEL, COMMAND_TIME_MAX};
+use crate::records::mark::{Marked, Marks};
+
+impl Ledger {
+    /// Returns the first timestamp that a command would take if it were applied next, or 0 if it
+    /// would take none. `time` is the time in the entry's head.
+    ///
+    /// Apart from the zeros, the results never fall along a log. The operation must be one of the
+    /// ledger's own, and not a session's number for it.
+    #[must_use]
+    pub fn first_timestamp(&self, time: u64, operation: u8, payload: &[u8]) -> u64 {
+        match Request::parse(operation, payload) {
+            Ok(Request::Write(request)) => self.first_timestamp_of(&request, time),
+            _ => 0,
+        }
+    }
+
+    fn first_timestamp_of(&self, request: &Write<'_>, time: u64) -> u64 {
+        let advances_clock = match request {
+            Write::RaiseLimits(_) | Write::MarkPartnerPayments(_) => return 0,
+            Write::MarkMoment(_) if self.level() < BACKUP_LEVEL => return 0,
+            Write::Pulse(()) => false,
+            Write::CreateAccounts(events) => !events.is_empty(),
+            Write::CreateTransfers(events) => !events.is_empty(),
+            Write::SetCreditLimits(events) => !events.is_empty(),
+            Write::Reserve(_) | Write::Resolve(_) | Write::CloseTime(_) | Write::MarkMoment(_) => {
+                true
+            }
+        };
+        let earliest = after(request, time).min(COMMAND_TIME_MAX);
+        let first = self.lane().starting(earliest.max(self.timestamp + 1)).first;
+        match advances_clock || self.books.pendings.due(first).is_some() {
+            true => first,
+            false => 0,
+        }
+    }
+
+    /// Applies a write, and records whether it changed the books.
+    pub(super) fn write_and_note(
+        &mut self,
+        request: &Write<'_>,
+        command: Command<'_>,
+        reply: &mut Vec<u8>,
+    ) {
+        let is_first = self.marks.changed_at.get() < self.marks.marked_at.get();
+        let first = is_first.then(|| self.first_timestamp_of(request, command.time));
+        let rows = self.books.transfers.len();
+        self.write(request, command, reply);
+        let has_changed = match request {
+            Write::MarkMoment(_) => false,
+            // These add a row for each pending transfer that expires, and do nothing else.
+            Write::Pulse(()) | Write::CloseTime(_) => self.books.transfers.len() > rows,
+            _ => true,
+        };
+        if has_changed {
+            self.marks.changed_at.set(command.index.0);
+            self.marks.first_change = first.map_or(self.marks.first_change, Into::into);
+        }
+    }
+
+    /// Applies a mark.
+    pub(super) fn mark(&mut self, wants_snapshot: bool, command: Command<'_>, reply: &mut Vec<u8>) {
+        let (index, digest) = (command.index.0, self.digest());
+        let rows = self.books.transfers.len();
+        self.timestamp = self.begin(command.time).first;
+        // An earlier mark covers neither the expiries of this one, nor changes that are unknown.
+        if self.marks.marked_at == 0 || self.books.transfers.len() > rows {
+            self.marks.changed_at.set(index.saturating_sub(1));
+        }
+        self.marks.marked_at.set(index);
+        if wants_snapshot {
+            self.marks.snapshot_at.set(index);
+        }
+        let marked = Marked {
+            index: index.into(),
+            time: self.timestamp.into(),
+            digest: digest.into(),
+        };
+        reply.extend_from_slice(marked.as_bytes());
+    }
+
+    pub(super) fn marks(&self) -> Marks {
+        Marks {
+            level: u64::from(self.level()).into(),
+            ..self.marks
+        }
+    }
+
+    pub(super) fn newest_mark(&self) -> Option<BackupMark> {
+        let known = |index: u64| (index > 0).then_some(Index(index));
+        let index = known(self.marks.marked_at.get())?;
+        Some(BackupMark::new(index, known(self.marks.snapshot_at.get())))
+    }
+}

@@ -1,0 +1,33 @@
+//! Says which commands an entry would pass to the inner state machine, without applying it.
+
+use net::tigerbeetle::batches::Batches;
+use raft::state_machine::{Asker, Command, StateMachine};
+
+use crate::sessions::table::Asked;
+use crate::sessions::{REGISTER, Sessions};
+
+impl<M: StateMachine> Sessions<M> {
+    /// Calls `each` with the operation and payload of every command that the inner state machine
+    /// would get if this entry were applied next. A repeated or refused request has none.
+    pub fn preview(&self, asker: Asker, command: Command<'_>, mut each: impl FnMut(u8, &[u8])) {
+        let Some((once, payload, origin)) = self.once(command.operation, command.payload) else {
+            if command.operation != REGISTER {
+                each(command.operation, command.payload);
+            }
+            return;
+        };
+        let asked = Asked {
+            client: asker.client,
+            session: (asker.number >> 32) as u32,
+            request: asker.number as u32,
+            origin,
+        };
+        if self.table.is_new(&asked)
+            && !self.has_to_wait((once, origin), asker, payload)
+            && !self.is_request_held(once, asker, payload)
+            && let Ok(batches) = Batches::parse(payload, once.event_bytes)
+        {
+            batches.iter().for_each(|batch| each(once.inner, batch));
+        }
+    }
+}
