@@ -17,6 +17,8 @@ pub mod error;
 
 pub mod fuzz;
 
+pub mod maker;
+
 pub mod moment;
 
 pub mod mutants;

@@ -4,8 +4,10 @@ mod catalog;
 
 mod common;
 
-mod history;
 mod cut;
+mod history;
+
+mod maker;
 
 mod objects;
 

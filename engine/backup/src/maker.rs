@@ -1,0 +1,172 @@
+//! The moment maker, which runs on the node that leads group 0.
+//!
+//! Each period it marks the groups that have changed, which yields a *draft* of a moment. It stores
+//! the draft once the store has every group's log up to its mark. Marking never waits for the store.
+//!
+//! - A moment's time comes from the groups' ledgers and never from the maker's clock, so a wrong
+//!   clock cannot put a moment into the future.
+//! - A maker's moments have strictly rising times, after those that the store had at its start.
+//! - The maker keeps nothing durable, and may be dropped at any point. Two makers at once only
+//!   duplicate work, because each moment is correct by itself.
+
+mod holdings;
+mod marker;
+mod publisher;
+mod report;
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use cold::offload::Policy;
+use futures_lite::future::or;
+use transaction::Ask;
+
+use self::holdings::Summary;
+use self::marker::Marker;
+pub use self::report::{Obstacle, Report};
+use crate::catalog::newest_moment;
+use crate::moment::{Moment, Source, StoredMoment};
+use crate::ownership::{ClaimError, claim};
+use crate::retention::thin_moments;
+use crate::runner::{Port, Store};
+
+const SECOND: u64 = 1_000_000_000;
+/// The attempts of a request to the store. They are few, so that a failure is reported soon.
+const ATTEMPTS: u32 = 3;
+
+/// The way to the groups' leaders. Reads must be linearizable. The answer is `None` if a request
+/// failed, and a request that gets no answer is given up after ten seconds.
+pub type Groups = Port<Ask, Option<Bytes>>;
+
+/// The settings of the moment maker.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Settings {
+    /// The cluster, as its moments describe it.
+    pub source: Source,
+    /// The number of groups, at least 1.
+    pub groups: u64,
+    /// The nanoseconds between two moments while the groups change.
+    pub every: u64,
+    /// The retention of moments.
+    pub policy: Policy,
+    /// The nanoseconds between two removals of old moments.
+    pub thin_every: u64,
+}
+
+impl Settings {
+    /// Returns the settings for a moment every two seconds, which is kept indefinitely.
+    #[must_use]
+    pub const fn new(source: Source, groups: u64) -> Self {
+        Self {
+            source,
+            groups,
+            every: 2 * SECOND,
+            policy: Policy::Keep,
+            thin_every: 3_600 * SECOND,
+        }
+    }
+}
+
+/// A moment whose entries the store may still lack.
+struct Draft {
+    moment: Moment,
+    /// The body of each group's mark, or 0 if an earlier maker wrote it.
+    tags: Vec<u64>,
+    /// The monotonic time before which the moment has every change.
+    complete_at: i128,
+}
+
+/// The state that marking and publishing share.
+struct Shared<'a> {
+    store: Store,
+    settings: Settings,
+    /// The drafts that wait for the store, oldest first.
+    drafts: RefCell<VecDeque<Rc<Draft>>>,
+    /// The time of the last moment that this maker stored, unless it may have become unusable.
+    published: Cell<Option<u64>>,
+    /// The store's content for each group, once it has been looked at.
+    summaries: Vec<Cell<Option<Summary>>>,
+    /// For each group, the index of the newest mark that asked for a snapshot.
+    snapshots_at: Vec<Cell<u64>>,
+    report: RefCell<Report>,
+    on_report: &'a dyn Fn(&Report),
+}
+
+impl Shared<'_> {
+    fn report(&self, change: impl FnOnce(&mut Report)) {
+        change(&mut self.report.borrow_mut());
+        (self.on_report)(&self.report.borrow());
+    }
+}
+
+/// Makes moments until it is dropped, and passes every change of its state to `on_report`.
+///
+/// It writes nothing until all groups are at level 5 and the store is this cluster's.
+pub async fn make_moments(
+    store: &Store,
+    groups: Groups,
+    settings: Settings,
+    on_report: impl Fn(&Report),
+) -> Infallible {
+    let shared = Shared {
+        store: store.with_attempts(ATTEMPTS),
+        settings,
+        drafts: RefCell::default(),
+        published: Cell::new(None),
+        summaries: vec![Cell::new(None); settings.groups as usize],
+        snapshots_at: vec![Cell::new(0); settings.groups as usize],
+        report: RefCell::default(),
+        on_report: &on_report,
+    };
+    let mut marker = Marker::new(&shared, groups);
+    while let Err(obstacle) = prepare(&shared, &mut marker).await {
+        shared.report(|report| report.of_marks = Some(obstacle));
+        store.pause(settings.every.min(2 * SECOND)).await;
+    }
+    // The publisher is polled after the marker, so it sees a new draft in the same poll.
+    or(marker.run(), or(publisher::run(&shared), thin(&shared))).await
+}
+
+/// Claims the store, and lets the marker continue from the newest moment in it.
+async fn prepare(shared: &Shared<'_>, marker: &mut Marker<'_>) -> Result<(), Obstacle> {
+    let Shared {
+        store, settings, ..
+    } = shared;
+    let newest = newest_moment(store, u64::MAX).await;
+    if let Ok(Some(time)) = newest {
+        let age = store.wall().saturating_sub(time);
+        shared.report(|report| {
+            let complete_at = i128::from(store.now()) - i128::from(age);
+            report.complete_at.get_or_insert(complete_at);
+            report.newest = Some(time);
+        });
+    }
+    marker.read_all().await?;
+    if let Err(error) = claim(store, settings.source.cluster).await {
+        // The moments of another cluster are no backup of this one.
+        if matches!(error, ClaimError::Foreign { .. }) {
+            shared.report(|report| *report = Report::default());
+        }
+        return Err(Obstacle::Store(error.to_string()));
+    }
+    if let Some(time) = newest? {
+        let moment = match StoredMoment::get(store, time).await {
+            Err(error) if !error.is_loss() && !error.is_of_keys() => return Err(error.into()),
+            moment => moment.ok(),
+        };
+        marker.continue_from(time, moment.as_ref());
+    }
+    Ok(())
+}
+
+async fn thin(shared: &Shared<'_>) -> Infallible {
+    loop {
+        let thinned = thin_moments(&shared.store, shared.settings.policy).await;
+        shared.report(|report| report.thinning_error = thinned.err());
+        shared.store.pause(shared.settings.thin_every).await;
+    }
+}

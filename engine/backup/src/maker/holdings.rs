@@ -1,0 +1,201 @@
+//! The maker's knowledge of the states and the log that the store has of one group.
+//!
+//! It comes from the store itself and not from receipts. A *survey* lists the states and reads the
+//! manifest from the base on. Between surveys only new edits are read, and only while a mark is
+//! awaited, so an idle group costs no requests.
+
+use std::ops::RangeInclusive;
+
+use cold::manifest::Manifest;
+
+use super::SECOND;
+use crate::error::ObjectError;
+use crate::moment::Mark;
+use crate::name::StateName;
+use crate::ownership::{NEW_PREFIX, stored_entry};
+use crate::runner::Store;
+use crate::state::{self, StoredState};
+
+/// The time between two surveys, which notice what retention or an accident has removed.
+const SURVEY_EVERY_NS: u64 = 600 * SECOND;
+/// The time between two listings while a state is awaited.
+const LIST_EVERY_NS: u64 = SECOND;
+/// The stored bytes of log after which a new state is due, unless the last snapshot was larger.
+/// They hold some ten million transfers.
+const LOG_BYTES_MAX: u64 = 128 << 20;
+
+/// The facts by which the marker decides whether a group needs a snapshot.
+#[derive(Clone, Copy)]
+pub(super) struct Summary {
+    pub(super) newest: Option<StateName>,
+    /// The highest index of a state that was ever listed.
+    pub(super) highest_seen: u64,
+    /// True if the end of the stored log cannot be replayed from any state.
+    pub(super) lacks_base: bool,
+    pub(super) is_far_behind: bool,
+}
+
+pub(super) struct Holdings {
+    manifest: Manifest,
+    /// The usable states, oldest first.
+    states: Vec<StateName>,
+    highest_seen: u64,
+    /// The bytes of the newest state's snapshot, and of the log since.
+    snapshot_bytes: u64,
+    log_bytes: u64,
+    /// The newest range of indexes that the stored log has without a gap.
+    log: Option<RangeInclusive<u64>>,
+    listed_at: u64,
+    surveyed_at: Option<u64>,
+    /// The last mark that was recognized in the stored log, and whether that was since the survey.
+    recognized: (u64, bool),
+}
+
+impl Holdings {
+    pub(super) const fn new(group: u64) -> Self {
+        Self {
+            manifest: Manifest::empty(group),
+            states: Vec::new(),
+            highest_seen: 0,
+            snapshot_bytes: 0,
+            log_bytes: 0,
+            log: None,
+            listed_at: 0,
+            surveyed_at: None,
+            recognized: (0, false),
+        }
+    }
+
+    pub(super) fn is_overdue(&self, now: u64) -> bool {
+        self.surveyed_at
+            .is_some_and(|at| now - at >= SURVEY_EVERY_NS)
+    }
+
+    pub(super) const fn survey_again(&mut self) {
+        (self.surveyed_at, self.recognized.1) = (None, false);
+    }
+
+    /// Returns the highest index that the store has, in the log or in a state.
+    pub(super) fn end(&self) -> u64 {
+        let of_state = self.states.last().map_or(0, |state| state.index);
+        of_state.max(self.log.as_ref().map_or(0, |log| *log.end()))
+    }
+
+    /// Returns the index of the newest base for a mark and a time, which is 0 for the empty ledger.
+    fn base(&self, mark: Mark, time: u64) -> u64 {
+        let mut states = self.states.iter();
+        let base = states.rfind(|state| state.index <= mark.index && state.time <= time);
+        base.map_or(0, |state| state.index)
+    }
+
+    /// Returns whether the store has a base, and the log from there to the mark.
+    pub(super) fn restores(&self, mark: Mark, time: u64) -> bool {
+        let base = self.base(mark, time);
+        let has = |index| self.log.as_ref().is_some_and(|log| log.contains(&index));
+        base == mark.index || has(base + 1) && has(mark.index)
+    }
+
+    pub(super) fn summary(&self) -> Summary {
+        let newest = self.states.last().copied();
+        let next = newest.map_or(0, |state| state.index) + 1;
+        Summary {
+            newest,
+            highest_seen: self.highest_seen,
+            lacks_base: match &self.log {
+                Some(log) => next < *log.start(),
+                None => next <= self.highest_seen,
+            },
+            is_far_behind: self.log_bytes > LOG_BYTES_MAX.max(self.snapshot_bytes),
+        }
+    }
+
+    /// Reads from the store what may have changed, given the newest mark with its draft's time, and
+    /// the index of the newest request for a snapshot.
+    pub(super) async fn update(
+        &mut self,
+        store: &Store,
+        (mark, time): (Mark, u64),
+        snapshot_at: u64,
+    ) -> Result<(), ObjectError> {
+        let is_awaited = snapshot_at > self.highest_seen;
+        if self.surveyed_at.is_none() || is_awaited && store.now() - self.listed_at >= LIST_EVERY_NS
+        {
+            self.list_states(store).await?;
+        }
+        let from = match (self.surveyed_at, &self.log) {
+            (Some(_), _) if self.restores(mark, time) => return Ok(()),
+            (Some(_), Some(log)) if mark.index <= *log.end() => return Ok(()),
+            (Some(_), Some(log)) => log.end() + 1,
+            _ => self.base(mark, time) + 1,
+        };
+        self.manifest = store
+            .manifest(self.manifest.clone(), from..=u64::MAX)
+            .await?;
+        if self.surveyed_at.is_none() {
+            (self.log, self.log_bytes, self.surveyed_at) = (None, 0, Some(store.now()));
+        }
+        let newest = self.states.last().map_or(0, |state| state.index);
+        let segments = self.manifest.segments().iter().map(|line| line.segment);
+        for segment in segments.filter(|segment| segment.last >= from) {
+            let joined = self.log.take().filter(|log| segment.first <= log.end() + 1);
+            self.log = Some(joined.map_or(segment.first, |log| *log.start())..=segment.last);
+            if segment.last > newest {
+                self.log_bytes += segment.bytes;
+            }
+        }
+        Ok(())
+    }
+
+    /// Lists the states, and reads the newest if it is new. A damaged one is left out.
+    async fn list_states(&mut self, store: &Store) -> Result<(), ObjectError> {
+        let mut states = state::list(store, self.manifest.group).await?;
+        let highest = states.last().map_or(0, |state| state.index);
+        while let Some(&newest) = states.last().filter(|it| Some(*it) != self.states.last()) {
+            match StoredState::get(store, newest).await {
+                Ok(state) => {
+                    let bytes = state.archive().snapshot.bytes.to_native();
+                    (self.snapshot_bytes, self.log_bytes) = (bytes, 0);
+                    break;
+                }
+                Err(error) if error.is_loss() => drop(states.pop()),
+                Err(error) => return Err(error),
+            }
+        }
+        if states.last() < self.states.last() {
+            // The log may have vanished together with the state.
+            self.manifest = Manifest::empty(self.manifest.group);
+            self.survey_again();
+        }
+        self.highest_seen = self.highest_seen.max(highest);
+        (self.states, self.listed_at) = (states, store.now());
+        Ok(())
+    }
+
+    /// Checks once after each survey that the stored entry at a mark's index is that mark. A cluster
+    /// that was put back from a copy has other entries than its store at the same indexes.
+    pub(super) async fn recognize(
+        &mut self,
+        store: &Store,
+        index: u64,
+        tag: u64,
+    ) -> Result<(), ObjectError> {
+        if tag == 0 || self.recognized.1 || self.recognized.0 == index {
+            return Ok(());
+        }
+        let manifest = match self.manifest.holding(index) {
+            Some(_) => self.manifest.clone(),
+            None => store.manifest(self.manifest.clone(), index..=index).await?,
+        };
+        let Some(segment) = manifest.holding(index).map(|line| line.segment) else {
+            return Ok(());
+        };
+        let entry = stored_entry(store, segment, index).await;
+        // The segment may have been merged into another, which the next survey finds.
+        if entry.inspect_err(|_| self.survey_again())?.payload != tag.to_le_bytes() {
+            let cause = format!("its entry {index} is from another history; {NEW_PREFIX}");
+            return Err(ObjectError::damaged(&segment.object(), cause));
+        }
+        self.recognized = (index, true);
+        Ok(())
+    }
+}

@@ -1,0 +1,285 @@
+//! Marks the groups each period, and turns the marks into drafts of moments.
+//!
+//! A draft's time T is the earliest time among its new marks, so those groups have nothing up to T
+//! after their marks. Every other group keeps its old mark, but only if a read *after* all new marks
+//! shows that it has no change up to T since then. Otherwise it is marked too, and the rest are read
+//! again. The cause of any entry in the draft was applied before that entry, so it is found.
+
+use std::convert::Infallible;
+use std::rc::Rc;
+
+use futures_lite::future::or;
+use ledger::instruction::operation::{CLOSE_TIME, GET_MARKS, MARK_MOMENT};
+use ledger::mark::{Marked, Marks};
+use raft::levels::BACKUP_LEVEL;
+use transaction::Ask;
+use zerocopy::FromBytes;
+use zerocopy::little_endian::U64;
+
+use super::{Draft, Groups, Obstacle, SECOND, Shared};
+use crate::moment::{Mark, Moment, StoredMoment};
+use crate::mutants::{Mutant, is_planted};
+use crate::name::HOUR_NS;
+use crate::runner::InOrder;
+
+/// The number of groups that are asked concurrently.
+const AT_ONCE: usize = 256;
+/// The time after which a request to a group is given up.
+const PATIENCE_NS: u64 = 10 * SECOND;
+/// The time between two moments of an idle cluster.
+const IDLE_NS: u64 = 60 * SECOND;
+/// The time after which a snapshot that has not arrived is asked for again.
+const SNAPSHOT_PATIENCE_NS: u64 = 600 * SECOND;
+/// The number of drafts that may wait for the store.
+const DRAFTS_MAX: usize = 8;
+
+/// The marker's knowledge of one group.
+#[derive(Clone, Copy, Default)]
+struct Group {
+    /// The group's newest mark that the marker knows. Its index is 0 if there is none.
+    mark: Mark,
+    tag: u64,
+    /// The group's answer to the last read.
+    marks: Marks,
+    /// The monotonic time at which the newest request for a snapshot was first seen.
+    asked_at: u64,
+}
+
+impl Group {
+    /// Returns whether the mark may lack a change that began at or before `time`. A leader that has
+    /// lost the mark also needs a new one, because it would not upload its log.
+    fn has_changed_by(&self, time: u64) -> bool {
+        let (index, marks) = (self.mark.index, self.marks);
+        let is_later = marks.marked_at == index && marks.first_change > time;
+        index == 0 || marks.marked_at < index || marks.changed_at >= index && !is_later
+    }
+}
+
+pub(super) struct Marker<'a> {
+    shared: &'a Shared<'a>,
+    port: Groups,
+    groups: Vec<Group>,
+    /// The time of the last draft, or of the store's newest moment.
+    last_time: u64,
+    /// The monotonic time of the last draft.
+    drafted_at: u64,
+    /// The time of the first draft that has every change up to the current marks.
+    whole_from: Option<u64>,
+}
+
+impl<'a> Marker<'a> {
+    pub(super) fn new(shared: &'a Shared<'a>, port: Groups) -> Self {
+        Self {
+            shared,
+            port,
+            groups: vec![Group::default(); shared.summaries.len()],
+            last_time: 0,
+            drafted_at: 0,
+            whole_from: None,
+        }
+    }
+
+    /// Adopts the store's newest moment, so that groups which are still idle need no new marks.
+    pub(super) fn continue_from(&mut self, time: u64, moment: Option<&StoredMoment>) {
+        self.last_time = time;
+        let marks = moment.into_iter().flat_map(StoredMoment::marks);
+        for (group, mark) in self.groups.iter_mut().zip(marks) {
+            group.mark = mark;
+        }
+    }
+
+    pub(super) async fn run(mut self) -> Infallible {
+        let Shared {
+            store, settings, ..
+        } = self.shared;
+        loop {
+            let began = store.now();
+            let obstacle = self.round(began).await.err();
+            self.shared.report(|report| report.of_marks = obstacle);
+            store
+                .pause(settings.every.saturating_sub(store.now() - began))
+                .await;
+        }
+    }
+
+    async fn round(&mut self, began: u64) -> Result<(), Obstacle> {
+        let mut unmarked = self.read_all().await?;
+        let mut due = Vec::from_iter(unmarked.extract_if(.., |group| self.needs_mark(*group)));
+        if due.is_empty() && self.rests(began) {
+            return Ok(());
+        }
+        let mut earliest = match due.is_empty() {
+            true => (self.ask::<U64>(0, CLOSE_TIME, Some(0)).await?.get(), 0),
+            false => (u64::MAX, 0),
+        };
+        loop {
+            earliest = earliest.min(self.mark(&due).await?);
+            if is_planted(Mutant::IdleGroupUnconfirmed) {
+                break;
+            }
+            self.read(&unmarked).await?;
+            let has_changed = |group: &mut usize| self.groups[*group].has_changed_by(earliest.0);
+            due = unmarked.extract_if(.., has_changed).collect();
+            if due.is_empty() {
+                break;
+            }
+        }
+        let (time, group) = earliest;
+        if time <= self.last_time {
+            return Err(Obstacle::Time(group as u64));
+        }
+        self.draft(time, began);
+        Ok(())
+    }
+
+    /// Returns whether a cluster without changes can do without a new draft.
+    fn rests(&self, began: u64) -> bool {
+        if self.whole_from.is_none() {
+            return false;
+        }
+        let published = self.shared.published.get();
+        if published >= self.whole_from {
+            self.shared.report(|report| report.complete(began.into()));
+        }
+        let is_alive = published == Some(self.last_time) || !self.shared.drafts.borrow().is_empty();
+        is_alive && began - self.drafted_at < IDLE_NS
+    }
+
+    fn draft(&mut self, time: u64, began: u64) {
+        let now = self.shared.store.now();
+        let marks = Vec::from_iter(self.groups.iter().map(|group| group.mark));
+        // The changes of a group whose time is ahead are after the draft's time, although they are
+        // before its mark.
+        let ahead = marks
+            .iter()
+            .map(|mark| mark.time.saturating_sub(time))
+            .max();
+        let ahead = ahead.unwrap_or(0);
+        (self.last_time, self.drafted_at) = (time, now);
+        self.whole_from = self.whole_from.or((ahead == 0).then_some(time));
+        let draft = Draft {
+            moment: Moment {
+                source: self.shared.settings.source,
+                time,
+                marks,
+            },
+            tags: self.groups.iter().map(|group| group.tag).collect(),
+            complete_at: i128::from(began).min(i128::from(now) - i128::from(ahead)),
+        };
+        // The oldest drafts stay, so that a slow store completes one. A later moment can restore
+        // the times of those that are dropped.
+        let mut drafts = self.shared.drafts.borrow_mut();
+        drafts.truncate(DRAFTS_MAX - 1);
+        drafts.push_back(Rc::new(draft));
+    }
+
+    fn needs_mark(&self, group: usize) -> bool {
+        // A state is a base only for marks at or after it, and retention will remove older states.
+        let state = self.shared.summaries[group]
+            .get()
+            .and_then(|summary| summary.newest);
+        self.groups[group].has_changed_by(u64::MAX)
+            || state.is_some_and(|state| state.index > self.groups[group].mark.index)
+            || self.wants_snapshot(group)
+    }
+
+    fn wants_snapshot(&self, group: usize) -> bool {
+        let (Some(summary), known) = (self.shared.summaries[group].get(), &self.groups[group])
+        else {
+            return false;
+        };
+        let is_coming = known.marks.snapshot_at > summary.highest_seen
+            && self.shared.store.now() - known.asked_at < SNAPSHOT_PATIENCE_NS;
+        let age = (summary.newest).map(|state| self.last_time.saturating_sub(state.time));
+        let is_stale = summary.is_far_behind || age.is_none_or(|age| age > HOUR_NS);
+        !is_coming && (summary.lacks_base || is_stale && known.has_changed_by(u64::MAX))
+    }
+
+    /// Reads all groups, and returns their numbers.
+    pub(super) async fn read_all(&mut self) -> Result<Vec<usize>, Obstacle> {
+        let all = Vec::from_iter(0..self.groups.len());
+        self.read(&all).await?;
+        Ok(all)
+    }
+
+    async fn read(&mut self, groups: &[usize]) -> Result<(), Obstacle> {
+        let answers: Vec<Marks> = self.ask_each(groups, GET_MARKS, |_| None).await?;
+        for (&group, marks) in groups.iter().zip(answers) {
+            if marks.level < u64::from(BACKUP_LEVEL) {
+                return Err(Obstacle::Level(group as u64));
+            }
+            let known = &mut self.groups[group];
+            if marks.snapshot_at != known.marks.snapshot_at {
+                known.asked_at = self.shared.store.now();
+                self.shared.snapshots_at[group].set(marks.snapshot_at.get());
+            }
+            known.marks = marks;
+        }
+        Ok(())
+    }
+
+    /// Marks these groups. Returns the earliest time among the marks, and its group.
+    async fn mark(&mut self, groups: &[usize]) -> Result<(u64, usize), Obstacle> {
+        self.whole_from.take_if(|_| !groups.is_empty());
+        let tag = (self.shared.store.wall() | 1) << 1;
+        let tags = groups
+            .iter()
+            .map(|group| tag | u64::from(self.wants_snapshot(*group)));
+        let tags = Vec::from_iter(tags);
+        let answers: Vec<Marked> = self
+            .ask_each(groups, MARK_MOMENT, |at| Some(tags[at]))
+            .await?;
+        let mut earliest = (u64::MAX, 0);
+        for ((&group, marked), tag) in groups.iter().zip(answers).zip(tags) {
+            let mark = Mark {
+                index: marked.index.get(),
+                time: marked.time.get(),
+                digest: marked.digest.get(),
+            };
+            (self.groups[group].mark, self.groups[group].tag) = (mark, tag);
+            earliest = earliest.min((mark.time, group));
+        }
+        Ok(earliest)
+    }
+
+    /// Sends an operation to each of these groups. `body` gets the position in `groups`.
+    async fn ask_each<A: FromBytes>(
+        &self,
+        groups: &[usize],
+        operation: u8,
+        body: impl Fn(usize) -> Option<u64>,
+    ) -> Result<Vec<A>, Obstacle> {
+        let asks =
+            (groups.iter().enumerate()).map(|(at, group)| self.ask(*group, operation, body(at)));
+        let (mut asks, mut answers) = (InOrder::new(asks, AT_ONCE), Vec::new());
+        while let Some(answer) = asks.next_result().await {
+            answers.push(answer?);
+        }
+        Ok(answers)
+    }
+
+    async fn ask<A: FromBytes>(
+        &self,
+        group: usize,
+        operation: u8,
+        body: Option<u64>,
+    ) -> Result<A, Obstacle> {
+        let group = group as u64;
+        let body = Vec::from_iter(body.into_iter().flat_map(u64::to_le_bytes));
+        let timeout = async {
+            self.shared.store.pause(PATIENCE_NS).await;
+            None
+        };
+        let reply = or(
+            self.port.ask(Ask {
+                group,
+                operation,
+                body,
+            }),
+            timeout,
+        )
+        .await;
+        let answer = reply.and_then(|reply| A::read_from_bytes(&reply).ok());
+        answer.ok_or(Obstacle::Silent(group))
+    }
+}

@@ -1,0 +1,139 @@
+//! Stores a draft as a moment, once the store has every group's part of it.
+
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::Poll;
+
+use cold::offload::Policy;
+
+use super::holdings::Holdings;
+use super::{Draft, Obstacle, SECOND, Shared};
+use crate::error::ObjectError;
+use crate::mutants::{Mutant, is_planted};
+use crate::name;
+
+/// The number of groups that are looked at concurrently.
+const AT_ONCE: usize = 64;
+/// The shortest pause between two looks at the store.
+const PAUSE_NS_MIN: u64 = SECOND / 20;
+
+pub(super) async fn run(shared: &Shared<'_>) -> Infallible {
+    let store = &shared.store;
+    let mut groups = Vec::from_iter((0..shared.settings.groups).map(Holdings::new));
+    loop {
+        poll_fn(|_| match shared.drafts.borrow().is_empty() {
+            true => Poll::Pending,
+            false => Poll::Ready(()),
+        })
+        .await;
+        let since = store.now();
+        loop {
+            // The leaders need some time for their uploads. A store that is down is asked less and
+            // less often.
+            store
+                .pause(((store.now() - since) / 8).clamp(PAUSE_NS_MIN, 2 * SECOND))
+                .await;
+            let obstacle = publish(shared, &mut groups).await.err();
+            let is_over = matches!(obstacle, None | Some(Obstacle::State(_)));
+            shared.report(|report| report.of_store = obstacle);
+            if is_over {
+                break;
+            }
+        }
+    }
+}
+
+/// Looks at the store, and ends the newest draft that the stored logs reach, with all before it.
+async fn publish(shared: &Shared<'_>, groups: &mut [Holdings]) -> Result<(), Obstacle> {
+    let drafts = shared.drafts.borrow().clone();
+    let Some(newest) = drafts.back() else {
+        return Ok(());
+    };
+    look(shared, groups, newest).await?;
+    let is_checked = !is_planted(Mutant::MomentBeforeItsLog);
+    let behind = |draft: &Draft| {
+        let mut all = groups.iter().zip(&draft.moment.marks);
+        all.position(|(group, mark)| is_checked && group.end() < mark.index)
+    };
+    let Some(draft) = drafts.iter().rfind(|draft| behind(draft).is_none()) else {
+        return Err(Obstacle::Log(behind(&drafts[0]).unwrap_or(0) as u64));
+    };
+    let (time, store) = (draft.moment.time, &shared.store);
+    let finish = |published| {
+        shared
+            .drafts
+            .borrow_mut()
+            .retain(|later| later.moment.time > time);
+        shared.published.set(published);
+    };
+    let mut all = groups.iter().zip(&draft.moment.marks);
+    if let Some(group) = all.position(|(group, mark)| is_checked && !group.restores(*mark, time)) {
+        finish(None);
+        return Err(Obstacle::State(group as u64));
+    }
+    let all = groups.iter_mut().zip(&draft.moment.marks).zip(&draft.tags);
+    run_all(all.map(|((group, mark), tag)| group.recognize(store, mark.index, *tag))).await?;
+    draft.moment.put(store).await?;
+    if let Policy::Lock(seconds) = shared.settings.policy {
+        let until = (store.wall() / SECOND).saturating_add(seconds);
+        store.lock(&name::moment(time), until).await?;
+    }
+    finish(Some(time));
+    shared.report(|report| {
+        report.newest = Some(time);
+        report.complete(draft.complete_at);
+    });
+    Ok(())
+}
+
+/// Updates the knowledge of those groups whose marks in this draft were not stored yet, and of a few
+/// that have not been surveyed for long.
+async fn look(
+    shared: &Shared<'_>,
+    groups: &mut [Holdings],
+    draft: &Draft,
+) -> Result<(), ObjectError> {
+    let overdue = groups
+        .iter_mut()
+        .filter(|group| group.is_overdue(shared.store.now()));
+    overdue.take(AT_ONCE).for_each(Holdings::survey_again);
+    let all = groups.iter_mut().zip(&draft.moment.marks).enumerate();
+    run_all(all.map(|(nth, (group, mark))| async move {
+        let snapshot_at = shared.snapshots_at[nth].get();
+        group
+            .update(&shared.store, (*mark, draft.moment.time), snapshot_at)
+            .await?;
+        shared.summaries[nth].set(Some(group.summary()));
+        Ok(())
+    }))
+    .await
+}
+
+/// Runs futures concurrently until one fails. Unlike in [`crate::runner::InOrder`], those that have
+/// ended take no room, which matters because most groups need no request at all.
+async fn run_all<F: Future<Output = Result<(), ObjectError>>>(
+    futures: impl Iterator<Item = F>,
+) -> Result<(), ObjectError> {
+    let mut waiting: Vec<Pin<Box<F>>> = Vec::new();
+    let mut futures = futures.map(Box::pin).fuse();
+    poll_fn(|context| {
+        let mut at = 0;
+        loop {
+            if at == waiting.len() && at < AT_ONCE {
+                waiting.extend(futures.next());
+            }
+            match waiting
+                .get_mut(at)
+                .map(|future| future.as_mut().poll(context))
+            {
+                Some(Poll::Pending) => at += 1,
+                Some(Poll::Ready(Ok(()))) => drop(waiting.swap_remove(at)),
+                Some(failed) => return failed,
+                None if at == 0 => return Poll::Ready(Ok(())),
+                None => return Poll::Pending,
+            }
+        }
+    })
+    .await
+}

@@ -1,0 +1,65 @@
+//! The state of the moment maker, as monitoring shows it.
+
+use crate::error::ObjectError;
+
+/// The reason why the next moment is not in the store yet.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Obstacle {
+    /// A group is below level 5.
+    #[error("group {0} is below level 5; `quorate upgrade` turns the backup on")]
+    Level(u64),
+    /// A group did not answer.
+    #[error("group {0} does not answer")]
+    Silent(u64),
+    /// The store failed or belongs to another cluster.
+    #[error("the store cannot be used: {0}")]
+    Store(String),
+    /// The store lacks the end of a group's log.
+    #[error("the leader of group {0} has not stored its newest entries")]
+    Log(u64),
+    /// The store lacks a state from which a group's log could be replayed.
+    #[error("the leader of group {0} has not stored a snapshot yet")]
+    State(u64),
+    /// A group's time is not after that of the last moment.
+    #[error("the time of group {0} is behind that of the last moment")]
+    Time(u64),
+}
+
+impl From<ObjectError> for Obstacle {
+    fn from(error: ObjectError) -> Self {
+        Self::Store(error.to_string())
+    }
+}
+
+/// The state of the moment maker.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Report {
+    /// The time of the newest moment in nanoseconds since the Unix epoch, if one is known.
+    pub newest: Option<u64>,
+    /// The error of the last removal of old moments, if it failed.
+    pub thinning_error: Option<ObjectError>,
+    /// The monotonic time before which the newest moment has every change.
+    pub(super) complete_at: Option<i128>,
+    pub(super) of_marks: Option<Obstacle>,
+    pub(super) of_store: Option<Obstacle>,
+}
+
+impl Report {
+    /// Returns the nanoseconds of changes that a restore could lose at the monotonic time `now`, or
+    /// `None` if no moment is known. It stays small while the newest moment has everything.
+    #[must_use]
+    pub fn age(&self, now: u64) -> Option<u64> {
+        Some(u64::try_from(i128::from(now) - self.complete_at?).unwrap_or(0))
+    }
+
+    /// Returns the reason for which the maker is waiting, if it is. Short waits are normal.
+    #[must_use]
+    pub fn obstacle(&self) -> Option<&Obstacle> {
+        self.of_marks.as_ref().or(self.of_store.as_ref())
+    }
+
+    pub(super) fn complete(&mut self, at: i128) {
+        self.complete_at = self.complete_at.max(Some(at));
+    }
+}

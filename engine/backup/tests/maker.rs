@@ -1,0 +1,277 @@
+//! Tests the moment maker against real ledgers.
+
+mod cluster;
+
+use backup::maker::Obstacle;
+use backup::moment::StoredMoment;
+use backup::name;
+use backup::ownership::claim;
+use cold::offload::Policy;
+use cold::store::{Outcome, Task};
+use ledger::instruction::operation as op;
+use raft::state_machine::StateMachine;
+use rand_chacha::ChaCha8Rng;
+use rand_core::{RngCore, SeedableRng};
+
+use self::cluster::{Cluster, SECOND};
+use crate::common::EPOCH;
+
+const DAY: i64 = 86_400 * SECOND as i64;
+
+/// Returns a cluster whose groups have been busy and backed up for a while.
+fn running(groups: u64) -> Cluster {
+    let mut cluster = Cluster::new(groups, 5);
+    cluster.start_maker();
+    cluster.pass(9, &Vec::from_iter(0..groups as usize));
+    assert!(cluster.age() < 3 * SECOND, "{:?}", cluster.report());
+    cluster
+}
+
+/// Returns whether a restore of the moment contains the entry with this index and timestamp.
+fn contains(moment: &StoredMoment, group: usize, (index, time): (u64, u64)) -> bool {
+    index <= moment.marks().nth(group).unwrap().index && time <= moment.time()
+}
+
+#[test]
+fn no_moment_has_an_effect_without_its_cause_whatever_makers_and_clocks_do() {
+    let mut contained = 0;
+    for seed in 0..6 {
+        let (mut cluster, mut pairs) = (Cluster::new(5, 5), Vec::new());
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
+        let mut below = |bound: u64| random.next_u64() % bound;
+        for step in 0..2_000 {
+            if step % 300 == 0 {
+                // The second maker overlaps with the first, as after a change of leader.
+                cluster.makers.truncate(below(2) as usize);
+                cluster.start_maker();
+                cluster.skew = (below(3) as i64 - 1) * DAY / 48;
+                cluster.groups[below(5) as usize].borrow_mut().skew = -(below(2 * SECOND) as i64);
+            }
+            if below(80) == 0 {
+                cluster.write(below(5) as usize, 0);
+            }
+            cluster.step(|cluster, ask| {
+                if ask.operation != op::GET_MARKS && below(2) == 0 {
+                    let (from, to) = (below(5) as usize, ask.group as usize);
+                    let cause = cluster.write(from, 0);
+                    pairs.push((from, cause, to, cluster.write(to, cause.1)));
+                }
+            });
+        }
+        let moments = cluster.moments();
+        assert!(moments.len() > 10, "seed {seed}: {}", moments.len());
+        for moment in &moments {
+            assert!(moment.time() <= EPOCH + cluster.now);
+            for (from, cause, ..) in pairs.iter().filter(|it| contains(moment, it.2, it.3)) {
+                assert!(contains(moment, *from, *cause), "seed {seed}");
+                contained += 1;
+            }
+            for (mark, group) in moment.marks().zip(&cluster.groups) {
+                let later = &group.borrow().log[mark.index as usize..];
+                let is_after = |(first, _): &(u64, _)| *first == 0 || *first > moment.time();
+                assert!(mark.time < moment.time() || later.iter().all(is_after));
+            }
+        }
+    }
+    assert!(contained > 500, "{contained}");
+}
+
+#[test]
+fn times_rise_over_a_change_of_leader_and_when_clocks_step() {
+    let mut cluster = running(2);
+    cluster.pass(7, &[]);
+    let (before, entries) = (
+        cluster.report().newest,
+        cluster.groups[1].borrow().log.len(),
+    );
+    cluster.makers.clear();
+    cluster.start_maker();
+    cluster.pass(1, &[]);
+    assert!(cluster.report().newest > before && cluster.age() < 2 * SECOND);
+    assert_eq!(
+        cluster.groups[1].borrow().log.len(),
+        entries,
+        "its old mark is adopted"
+    );
+
+    let before = cluster.report().newest;
+    cluster.groups[1].borrow_mut().skew = -8 * SECOND as i64;
+    cluster.makers.clear();
+    cluster.start_maker();
+    cluster.pass(3, &[1]);
+    assert_eq!(cluster.report().newest, before);
+    assert_eq!(cluster.report().obstacle(), Some(&Obstacle::Time(1)));
+    cluster.pass(10, &[1]);
+    assert!(cluster.report().newest > before);
+
+    // The age admits that the changes of a group far ahead are missing, until the others follow.
+    cluster.groups[1].borrow_mut().skew = 30 * DAY;
+    let change = cluster.write(1, 0);
+    assert!(cluster.pass(10, &[0]) > 8 * SECOND);
+    cluster.groups[0].borrow_mut().skew = 30 * DAY;
+    cluster.pass(3, &[0]);
+    assert!(cluster.pass(6, &[0, 1]) < 3 * SECOND);
+    assert!(contains(&cluster.moments().pop().unwrap(), 1, change));
+}
+
+#[test]
+fn the_age_stays_below_five_seconds_with_a_store_that_takes_100_ms() {
+    let mut cluster = Cluster::new(4, 5);
+    (cluster.store().latency, cluster.settings.policy) = (SECOND / 10, Policy::Lock(3_600));
+    cluster.memory().has_locks = true;
+    cluster.start_maker();
+    cluster.pass(12, &[0, 1, 2, 3]);
+    // That is long enough for checkpoints of the manifests and for a second survey.
+    let ages = (0..650).map(|_| {
+        (0..4).for_each(|group| _ = cluster.write(group, 0));
+        cluster.pass(1, &[])
+    });
+    let age = ages.max().unwrap();
+    assert!(age < 5 * SECOND, "{age}");
+    let name = name::moment(cluster.report().newest.unwrap());
+    let lock = cluster.run(async |store| store.perform(Task::LockOf { name }).await);
+    let soonest = (EPOCH + cluster.now) / SECOND + 3_590;
+    assert!(
+        matches!(lock, Ok(Outcome::LockedUntil(until)) if until > soonest),
+        "{lock:?}"
+    );
+}
+
+#[test]
+fn moments_wait_for_the_store_and_the_groups_and_go_on_without_help() {
+    type Fault = fn(&mut Cluster, bool);
+    let down = Obstacle::Store(String::new());
+    let faults: [(Fault, Obstacle); 3] = [
+        (
+            |it, on| it.groups[1].borrow_mut().is_silent = on,
+            Obstacle::Silent(1),
+        ),
+        (
+            |it, on| it.groups[2].borrow_mut().uploads = !on,
+            Obstacle::Log(2),
+        ),
+        (|it, on| it.store().is_down = on, down),
+    ];
+    let mut cluster = running(3);
+    for (fault, expected) in faults {
+        let (before, began) = (cluster.report().newest, cluster.now);
+        fault(&mut cluster, true);
+        cluster.pass(40, &[0, 1, 2]);
+        assert_eq!(cluster.report().newest, before);
+        assert!(cluster.age() >= cluster.now - began);
+        match (cluster.report().obstacle().unwrap(), &expected) {
+            (Obstacle::Store(cause), Obstacle::Store(_)) => assert!(cause.contains("it is down")),
+            (obstacle, _) => assert_eq!(*obstacle, expected),
+        }
+        fault(&mut cluster, false);
+        cluster.pass(24, &[0, 1, 2]);
+        while cluster.age() > SECOND {
+            cluster.step(|_, _| {});
+            assert!(cluster.now < began + 70 * SECOND, "{:?}", cluster.report());
+        }
+    }
+
+    // A leader forgets its mark before it has uploaded it, and nothing changes afterwards.
+    cluster.groups[1].borrow_mut().uploads = false;
+    let change = cluster.write(1, 0);
+    cluster.pass(5, &[]);
+    cluster.groups[1].borrow_mut().restart();
+    cluster.groups[1].borrow_mut().uploads = true;
+    cluster.pass(6, &[]);
+    assert!(contains(&cluster.moments().pop().unwrap(), 1, change));
+}
+
+#[test]
+fn a_group_gets_a_state_when_it_has_no_base_and_an_hour_after_its_last() {
+    let mut cluster = Cluster::new(2, 5);
+    (0..50).for_each(|_| _ = cluster.write(1, 0));
+    cluster.groups[1].borrow_mut().stored = 20;
+    cluster.start_maker();
+    cluster.pass(1, &[]);
+    assert_eq!(cluster.report().obstacle(), Some(&Obstacle::State(1)));
+    assert!(cluster.moments().is_empty());
+    cluster.pass(12, &[]);
+    assert!(cluster.age() < 3 * SECOND && !cluster.moments().is_empty());
+
+    let states = |cluster: &mut Cluster| {
+        [0, 1].map(|group| {
+            cluster
+                .run(async |store| backup::state::list(store, group).await)
+                .unwrap()
+                .len()
+        })
+    };
+    cluster.pass(10, &[1]);
+    assert_eq!(states(&mut cluster), [0, 1]);
+    cluster
+        .groups
+        .iter()
+        .for_each(|group| group.borrow_mut().skew = DAY / 23);
+    cluster.pass(10, &[1]);
+    assert_eq!(states(&mut cluster), [0, 2]);
+}
+
+#[test]
+fn idle_groups_cost_a_read_or_two_and_an_idle_cluster_a_moment_a_minute() {
+    const GROUPS: u64 = 2_000;
+    let mut cluster = Cluster::new(GROUPS, 5);
+    cluster.start_maker();
+    cluster.pass(10, &[7]);
+    let (asked, requests) = (cluster.asked, cluster.store().requests);
+    assert!(cluster.pass(10, &[7]) < 3 * SECOND);
+    assert!(cluster.asked - asked <= 5 * 2 * GROUPS);
+    assert!(cluster.store().requests - requests < 5 * 30);
+    assert_eq!(cluster.groups[8].borrow().log.len(), 1);
+
+    let mut cluster = running(2);
+    cluster.pass(11, &[]);
+    let (objects, moments) = (cluster.memory().objects().count(), cluster.moments().len());
+    assert!(cluster.pass(180, &[]) < 3 * SECOND);
+    assert_eq!(cluster.moments().len(), moments + 3);
+    assert_eq!(cluster.memory().objects().count(), objects + 3);
+    cluster.store().is_down = true;
+    assert!(
+        cluster.pass(180, &[]) < 3 * SECOND,
+        "the last moment has everything"
+    );
+}
+
+#[test]
+fn nothing_is_written_below_level_five_or_into_the_store_of_another_cluster() {
+    let mut cluster = Cluster::new(2, 4);
+    cluster.groups[0].borrow_mut().ledger.raise(5);
+    cluster.start_maker();
+    cluster.pass(5, &[]);
+    assert_eq!(cluster.report().obstacle(), Some(&Obstacle::Level(1)));
+    assert_eq!(cluster.memory().objects().count(), 0);
+
+    cluster.run(async |store| claim(store, 8).await).unwrap();
+    cluster.groups[1].borrow_mut().ledger.raise(5);
+    cluster.pass(5, &[]);
+    let obstacle = cluster.report().obstacle().unwrap().to_string();
+    assert!(obstacle.contains("belongs to cluster 8"), "{obstacle}");
+    assert_eq!(
+        (cluster.memory().objects().count(), cluster.age()),
+        (1, u64::MAX)
+    );
+    assert!(
+        cluster
+            .groups
+            .iter()
+            .all(|group| group.borrow().log.is_empty())
+    );
+}
+
+#[test]
+fn the_stored_log_of_another_history_completes_no_moment() {
+    let mut first = running(1);
+    let mut copy = Cluster::new(1, 5);
+    (copy.now, copy.store().memory) = (first.now, first.store().memory.take());
+    copy.groups[0].borrow_mut().uploads = false;
+    let moments = copy.moments().len();
+    copy.start_maker();
+    copy.pass(3, &[0]);
+    let obstacle = copy.report().obstacle().unwrap().to_string();
+    assert!(obstacle.contains("another history"), "{obstacle}");
+    assert_eq!(copy.moments().len(), moments);
+}

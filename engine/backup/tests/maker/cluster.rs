@@ -1,0 +1,356 @@
+//! A cluster of real ledgers in simulated time, whose leaders upload to a store in memory.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+
+use backup::catalog;
+use backup::maker::{Groups, Report, Settings, make_moments};
+use backup::moment::{Source, StoredMoment};
+use backup::name;
+use backup::runner::{Procedure, Runner, Store};
+use backup::state::State;
+use cold::jobs::publish::{Change, Publish};
+use cold::jobs::upload::Upload;
+use cold::manifest::{Manifest, Retention, Stored};
+use cold::name::{ContentHash, Segment};
+use cold::store::memory::Memory;
+use cold::store::{Busy, Ended, ObjectStore, StoreError, Task};
+use ledger::Ledger;
+use ledger::account::Account;
+use ledger::instruction::operation as op;
+use ledger::limits::Limits;
+use raft::ids::Index;
+use raft::state_machine::{Admission, Command, StateMachine};
+use sealed::{Entry, SegmentSpec, SegmentWriter, Taken};
+use transaction::Ask;
+use zerocopy::IntoBytes;
+
+use crate::common::EPOCH;
+
+pub(super) const SECOND: u64 = 1_000_000_000;
+const STEP: u64 = SECOND / 50;
+
+/// A store whose requests take a number of steps.
+#[derive(Default)]
+pub(super) struct Distant {
+    pub(super) memory: Option<Memory>,
+    pub(super) latency: u64,
+    pub(super) is_down: bool,
+    pub(super) requests: u64,
+    now: u64,
+    waiting: VecDeque<(u64, u64, Task)>,
+}
+
+impl ObjectStore for Distant {
+    fn submit(&mut self, token: u64, task: Task) -> Result<(), Busy> {
+        self.requests += 1;
+        self.waiting
+            .push_back((self.now + self.latency, token, task));
+        Ok(())
+    }
+
+    fn poll(&mut self, ended: &mut Vec<Ended>) {
+        let memory = self.memory.get_or_insert_with(Memory::new);
+        while self.waiting.front().is_some_and(|next| next.0 <= self.now) {
+            let (_, token, task) = self.waiting.pop_front().unwrap();
+            if self.is_down {
+                let result = Err(StoreError::Unavailable("it is down".to_owned()));
+                ended.push(Ended { token, result });
+            } else {
+                memory.submit(token, task).unwrap();
+                memory.poll(ended);
+            }
+        }
+    }
+}
+
+pub(super) struct Group {
+    pub(super) ledger: Ledger,
+    /// The first timestamp and the payload of each entry.
+    pub(super) log: Vec<(u64, Vec<u8>)>,
+    /// The nanoseconds by which the leader's clock is ahead.
+    pub(super) skew: i64,
+    pub(super) is_silent: bool,
+    pub(super) uploads: bool,
+    /// The index after which the leader uploads entries.
+    pub(super) stored: u64,
+}
+
+impl Group {
+    /// Applies an entry. Returns the reply.
+    pub(super) fn apply(&mut self, time: u64, operation: u8, payload: &[u8]) -> Vec<u8> {
+        let first = self.ledger.first_timestamp(time, operation, payload);
+        self.log.push((first, payload.to_vec()));
+        let (index, mut reply) = (Index(self.log.len() as u64), Vec::new());
+        self.ledger.apply(
+            Command {
+                index,
+                time,
+                operation,
+                payload,
+            },
+            &mut reply,
+        );
+        reply
+    }
+
+    /// Loads a snapshot of its own state, as after a restart.
+    pub(super) fn restart(&mut self) {
+        let mut snapshot = Vec::new();
+        assert!(self.ledger.begin_snapshot());
+        while !self.ledger.next_snapshot_piece(1 << 20, &mut snapshot) {}
+        self.ledger.begin_restore();
+        self.ledger.restore_piece(&snapshot).unwrap();
+        self.ledger.end_restore().unwrap();
+    }
+
+    /// Returns the sealed segment with the entries that are not stored, up to the newest mark.
+    fn seal(&self, group: u64) -> Option<(Segment, Vec<u8>)> {
+        let (first, last) = (self.stored + 1, self.ledger.backup_mark()?.index.0);
+        if first > last || !self.uploads {
+            return None;
+        }
+        let mut writer = SegmentWriter::new(SegmentSpec::new(7, group), first).unwrap();
+        let mut file = Vec::new();
+        for index in first..=last {
+            let (time, payload) = &self.log[index as usize - 1];
+            let payload_crc = crc32fast::hash(payload);
+            let entry = Entry {
+                index,
+                term: 1,
+                time: *time,
+                head: &[],
+                payload,
+                payload_crc,
+            };
+            while writer.append(&entry, 1 << 16, &mut file).unwrap() == Taken::Part {}
+        }
+        while !writer.finish(1 << 16, &mut file).unwrap() {}
+        let (bytes, hash) = (file.len() as u64, ContentHash::of(&file));
+        Some((
+            Segment {
+                group,
+                first,
+                last,
+                bytes,
+                hash,
+                copy: 0,
+            },
+            file,
+        ))
+    }
+}
+
+/// Uploads a group's log up to its newest mark, and a state when a mark asks for one.
+async fn lead(store: Store, number: u64, group: Rc<RefCell<Group>>) {
+    let (mut manifest, mut state) = (Manifest::empty(number), State::default());
+    loop {
+        store.pause(0).await;
+        let sealed = group.borrow().seal(number);
+        if let Some((segment, file)) = sealed {
+            let put = Change::Put(Stored {
+                segment,
+                retention: Retention::Keep,
+            });
+            if store
+                .run(Upload::new(segment, Arc::new(file), false, None))
+                .await
+                .is_ok()
+                && let Ok(newer) = store.run(Publish::new(put, manifest.clone())).await
+            {
+                (manifest, group.borrow_mut().stored) = (newer, segment.last);
+            }
+        }
+        let mark = group.borrow().ledger.backup_mark();
+        if mark.and_then(|mark| mark.snapshot_at) > Some(Index(state.index)) {
+            // The snapshot is taken after an entry that changes nothing, as a receipt would be.
+            group.borrow_mut().apply(0, op::PULSE, &[]);
+            let mut next = State::default();
+            (next.cluster, next.group, next.index) = (7, number, group.borrow().log.len() as u64);
+            next.time = group.borrow().ledger.audit().timestamp.get();
+            if next.put(&store).await.is_ok() {
+                state = next;
+            }
+        }
+    }
+}
+
+pub(super) struct Maker {
+    port: Groups,
+    pub(super) report: Rc<RefCell<Report>>,
+    procedure: Procedure<'static, ()>,
+}
+
+pub(super) struct Cluster {
+    runner: Runner<Distant>,
+    pub(super) groups: Vec<Rc<RefCell<Group>>>,
+    pub(super) settings: Settings,
+    pub(super) makers: Vec<Maker>,
+    leaders: Vec<Procedure<'static, ()>>,
+    pub(super) now: u64,
+    /// The nanoseconds by which the makers' clock is ahead.
+    pub(super) skew: i64,
+    /// The number of requests to groups.
+    pub(super) asked: u64,
+}
+
+impl Cluster {
+    pub(super) fn new(groups: u64, level: u8) -> Self {
+        let runner = Runner::new(Distant::default(), false);
+        let new_group = |number| {
+            let mut ledger = Ledger::new(Limits::default()).unwrap();
+            ledger.assign_group(number, groups);
+            ledger.raise(level);
+            let (log, is_silent, uploads) = (Vec::new(), false, true);
+            Rc::new(RefCell::new(Group {
+                ledger,
+                log,
+                skew: 0,
+                is_silent,
+                uploads,
+                stored: 0,
+            }))
+        };
+        let groups = Vec::from_iter((0..groups).map(new_group));
+        let leader = |(number, group)| -> Procedure<'static, ()> {
+            Box::pin(lead(runner.store(), number, Rc::clone(group)))
+        };
+        let mut source = Source::default();
+        source.cluster = 7;
+        Self {
+            leaders: (0..).zip(&groups).map(leader).collect(),
+            settings: Settings::new(source, groups.len() as u64),
+            makers: Vec::new(),
+            runner,
+            groups,
+            now: 0,
+            skew: 0,
+            asked: 0,
+        }
+    }
+
+    pub(super) fn start_maker(&mut self) {
+        let (port, report) = (Groups::default(), Rc::<RefCell<Report>>::default());
+        let (store, settings) = (self.runner.store(), self.settings);
+        let (groups, newest) = (port.clone(), Rc::clone(&report));
+        let procedure = Box::pin(async move {
+            let on_report = |report: &Report| newest.borrow_mut().clone_from(report);
+            make_moments(&store, groups, settings, on_report).await;
+        });
+        self.makers.push(Maker {
+            port,
+            report,
+            procedure,
+        });
+    }
+
+    pub(super) fn store(&mut self) -> &mut Distant {
+        self.runner.objects()
+    }
+
+    pub(super) fn memory(&mut self) -> &mut Memory {
+        self.store().memory.get_or_insert_with(Memory::new)
+    }
+
+    pub(super) fn report(&self) -> Report {
+        self.makers[0].report.borrow().clone()
+    }
+
+    pub(super) fn age(&self) -> u64 {
+        self.report().age(self.now).unwrap_or(u64::MAX)
+    }
+
+    /// Creates an account with a timestamp above `after`. Returns its index and timestamp.
+    pub(super) fn write(&self, group: usize, after: u64) -> (u64, u64) {
+        let mut group = self.groups[group].borrow_mut();
+        let index = group.log.len() as u64 + 1;
+        let time = (EPOCH + self.now)
+            .saturating_add_signed(group.skew)
+            .max(after + 1);
+        group.apply(
+            time,
+            op::CREATE_ACCOUNTS,
+            Account::new(index.into(), 1, 1).as_bytes(),
+        );
+        (index, group.log[index as usize - 1].0)
+    }
+
+    /// Lets a little time pass. `before` is called before each request to a group is executed.
+    pub(super) fn step(&mut self, mut before: impl FnMut(&Self, &Ask)) {
+        for nth in 0..self.makers.len() {
+            while let Some((token, ask)) = self.makers[nth].port.next_request() {
+                self.asked += 1;
+                before(self, &ask);
+                let (mut group, mut reply) =
+                    (self.groups[ask.group as usize].borrow_mut(), Vec::new());
+                let time = (EPOCH + self.now).saturating_add_signed(group.skew);
+                match group.ledger.admit(ask.operation, &ask.body).unwrap() {
+                    _ if group.is_silent => continue,
+                    Admission::Read => group.ledger.query(ask.operation, &ask.body, &mut reply),
+                    Admission::Write => reply = group.apply(time, ask.operation, &ask.body),
+                }
+                self.makers[nth].port.answer(token, Some(reply.into()));
+            }
+        }
+        self.now += STEP;
+        self.runner.objects().now = self.now;
+        let makers = self.makers.iter_mut().map(|maker| &mut maker.procedure);
+        let mut all = Vec::from_iter(makers.chain(&mut self.leaders));
+        let all = poll_fn(|context| {
+            all.iter_mut()
+                .for_each(|one| assert!(one.as_mut().poll(context).is_pending()));
+            Poll::<()>::Pending
+        });
+        let wall = (EPOCH + self.now).saturating_add_signed(self.skew);
+        assert!(self.runner.poll(pin!(all), self.now, wall).is_pending());
+    }
+
+    /// Lets seconds pass, with a change in each of the `busy` groups at every step. Returns the
+    /// highest age.
+    pub(super) fn pass(&mut self, seconds: u64, busy: &[usize]) -> u64 {
+        let ages = (0..seconds * SECOND / STEP).map(|_| {
+            for group in busy {
+                self.write(*group, 0);
+            }
+            self.step(|_, _| {});
+            self.age()
+        });
+        ages.max().unwrap_or(0)
+    }
+
+    /// Runs a procedure to its end, while the cluster stands still.
+    pub(super) fn run<T>(&mut self, procedure: impl AsyncFnOnce(&Store) -> T) -> T {
+        let (memory, polls) = (self.store().memory.take(), Cell::new(0));
+        let mut runner = Runner::new(
+            Distant {
+                memory,
+                ..Distant::default()
+            },
+            false,
+        );
+        let store = runner.store();
+        let output = runner.finish(procedure(&store), |_| {
+            (polls.replace(polls.get() + 1), EPOCH)
+        });
+        self.store().memory = runner.objects().memory.take();
+        output
+    }
+
+    /// Returns all moments, oldest first, and checks that the catalog finds the objects of each.
+    pub(super) fn moments(&mut self) -> Vec<StoredMoment> {
+        let names = self.memory().objects().map(|(name, _)| name);
+        let mut times = Vec::from_iter(names.filter_map(name::time_of_moment));
+        times.sort_unstable();
+        let route = |time| self.run(async |store| catalog::route(store, Some(time)).await);
+        times
+            .into_iter()
+            .map(route)
+            .map(|route| route.unwrap().moment)
+            .collect()
+    }
+}
