@@ -100,7 +100,7 @@ impl StoredMoment {
         }
     }
 
-    /// Returns the archive. Validating it again takes constant time, since marks are only numbers.
+    /// Returns the archive. Each call validates it again, so callers keep the result.
     #[must_use]
     pub fn archive(&self) -> &ArchivedMoment {
         Moment::access(&self.0).expect("it was validated")

@@ -161,7 +161,18 @@ fn locked_objects_stay_and_the_base_of_an_idle_group_stays_locked() {
     history.step(HOUR);
     history.thin(policy);
     assert_eq!(history.runner.objects().tasks_done("delete"), 0);
-    for _ in 0..20 {
+    // The log's locks must be extended even if that of its base need not be.
+    let (name, until) = (states[7].object(), (history.wall + 30 * DAY) / SECOND);
+    history
+        .run(async |store| store.lock(&name, until).await)
+        .unwrap();
+    let block = history.names(&name::blocks_of(0)).pop().unwrap();
+    history
+        .run(async |store| store.lock(&block, until).await)
+        .unwrap();
+    for half_days in 0..80 {
+        let newest = history.names(&cold::name::segments_of(0)).pop().unwrap();
+        assert!(history.locked_until(newest) > history.wall, "{half_days}");
         history.wall += DAY / 2;
         history.moment();
         history.thin(policy);

@@ -12,8 +12,7 @@ use crate::name::{Owner, StateName};
 use crate::runner::{InOrder, Store};
 use crate::state::StoredState;
 
-/// Extends the locks of these states that end soon, and those of the log after the index `after`.
-/// A state's own object is locked last, so that its lock stands for all the others.
+/// Extends the locks that end soon among these states and the log after the index `after`.
 pub(super) async fn extend(
     store: &Store,
     objects: &mut GroupObjects<'_>,
@@ -22,14 +21,11 @@ pub(super) async fn extend(
     period_seconds: u64,
 ) -> Result<(), ObjectError> {
     let (now, margin) = (store.wall() / SECOND, period_seconds.min(DAY / SECOND));
-    let until = now + 2 * margin;
+    let (soon, until) = (now + margin, now + 2 * margin);
     let is_old = |state: &&StateName| (state.time / SECOND).saturating_add(period_seconds) < until;
     for state in states.iter().filter(is_old) {
-        let name = state.object();
-        match store.perform(Task::LockOf { name: name.clone() }).await {
-            Ok(Outcome::LockedUntil(end)) if end <= now + margin => {}
-            Ok(_) | Err(StoreError::Unsupported | StoreError::NotFound) => continue,
-            Err(error) => return Err(ObjectError::of_task(&name, error)),
+        if !ends_by(store, state.object(), soon).await? {
+            continue;
         }
         let stored = match StoredState::get(store, *state).await {
             Err(error) if error.is_permanent() => continue,
@@ -39,16 +35,47 @@ pub(super) async fn extend(
         let blocks = stored.archive().blocks();
         let blocks = blocks.filter(|(of, _)| locks_chapters || matches!(of, Owner::Snapshot(_)));
         let blocks = blocks.map(|(owner, block)| block.object(state.group, owner));
-        let mut log = objects.lines(after + 1..=u64::MAX).await?;
-        log.retain(|line| line.retention.locked_at(until).is_none());
-        let names = Vec::from_iter(blocks.chain(log.iter().map(|line| line.segment.object())));
-        let mut locks = InOrder::new(names.iter().map(|name| store.lock(name, until)), AT_ONCE);
-        while let Some(locked) = locks.next_result().await {
-            locked.or_else(|error| if error.is_loss() { Ok(()) } else { Err(error) })?;
-        }
-        store.lock(&name, until).await?;
+        lock_all(store, state.object(), blocks, until).await?;
+    }
+    let first = after.saturating_add(1);
+    if let Some(oldest) = objects.lines(first..=first).await?.pop()
+        && ends_by(store, oldest.segment.object(), soon).await?
+    {
+        let mut log = objects.lines(first..=u64::MAX).await?;
+        log.retain(|line| *line != oldest && line.retention.locked_at(until).is_none());
+        let others = log.iter().map(|line| line.segment.object());
+        lock_all(store, oldest.segment.object(), others, until).await?;
     }
     Ok(())
+}
+
+/// Returns whether an object could be locked, and is not locked beyond this Unix time in seconds.
+async fn ends_by(store: &Store, name: String, second: u64) -> Result<bool, ObjectError> {
+    match store.perform(Task::LockOf { name: name.clone() }).await {
+        Ok(outcome) => Ok(matches!(outcome, Outcome::LockedUntil(end) if end <= second)),
+        Err(StoreError::Unsupported | StoreError::NotFound) => Ok(false),
+        Err(error) => Err(ObjectError::of_task(&name, error)),
+    }
+}
+
+/// Locks those of `others` that exist and then `last`, whose lock thus stands for all of them.
+async fn lock_all(
+    store: &Store,
+    last: String,
+    others: impl Iterator<Item = String>,
+    until: u64,
+) -> Result<(), ObjectError> {
+    let lock = |name: String| async move {
+        match store.lock(&name, until).await {
+            Err(error) if error.is_loss() => Ok(()),
+            locked => locked,
+        }
+    };
+    let mut locks = InOrder::new(others.map(lock), AT_ONCE);
+    while let Some(locked) = locks.next_result().await {
+        locked?;
+    }
+    lock(last).await
 }
 
 /// Returns the Unix time in seconds until which the newest state has locked all chapters.
