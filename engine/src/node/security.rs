@@ -321,6 +321,7 @@ impl Report {
         }
         if let Some(region) = &self.security.region {
             told["map_parts"] = region.parts().collect();
+            told["map_clusters"] = json!(crate::service::region::reconcile::lineage(region.map()));
         }
         let troubles = self.troubles();
         if !troubles.is_empty() {

@@ -5,6 +5,7 @@
 //! host_name      resolves the host names of peering ports in the background
 //! peering_port   accepts requests of other regions, by the rules in `transaction::border`
 //! foreign        sends requests to other regions, one at a time, for the resolver
+//! reconcile      settles the payments of all regions after a restore
 //! watch          checks that other regions still have their payments, and reports troubles
 //! ```
 
@@ -12,6 +13,7 @@ pub(crate) mod abroad;
 pub(crate) mod foreign;
 pub(crate) mod host_name;
 pub mod peering_port;
+pub mod reconcile;
 pub(crate) mod watch;
 
 use std::net::SocketAddr;
@@ -47,16 +49,9 @@ impl Region {
     /// # Errors
     /// `Region`, with the error in the map and its line.
     pub fn open(path: &Path, tls: Tls) -> Result<Self, EngineError> {
-        let told = |source| EngineError::Region {
-            path: path.to_owned(),
-            source,
-        };
-        let bytes = wal::whole_file::read(path, MAP_BYTES_MAX as u64);
-        let bytes = bytes.map_err(|error| told(RegionError::File(error)))?;
-        let map = Regions::parse(&bytes).map_err(|error| told(error.into()))?;
         Ok(Self {
             path: path.to_owned(),
-            map: Arc::new(map),
+            map: Arc::new(read_map(path)?),
             tls,
             listen: None,
             findings: Arc::default(),
@@ -186,9 +181,23 @@ impl Region {
     }
 }
 
+/// Reads a map of regions from a file.
+///
+/// # Errors
+/// `Region`, with the error in the map and its line.
+pub fn read_map(path: &Path) -> Result<Regions, EngineError> {
+    let told = |source| EngineError::Region {
+        path: path.to_owned(),
+        source,
+    };
+    let bytes = wal::whole_file::read(path, MAP_BYTES_MAX as u64);
+    let bytes = bytes.map_err(|error| told(RegionError::File(error)))?;
+    Regions::parse(&bytes).map_err(|error| told(error.into()))
+}
+
 /// Returns the name of a cluster for messages.
 fn name_of(map: &Regions, cluster: u32) -> String {
-    match map.of_cluster(cluster) {
+    match map.answering_for(cluster) {
         Some(region) => format!("region {}", region.name),
         None => format!("cluster {cluster}, which this node's map lacks,"),
     }

@@ -53,13 +53,14 @@ impl Options {
     }
 }
 
-/// The reason why a reconciliation ended early. The repairs that it has made so far are valid.
+/// The error for a group that did not answer, or whose answer was malformed. The repairs that the
+/// reconciliation has made before are valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("group {} of cluster {} gave no valid answer", crate::address::group(*group), crate::address::cluster(*group))]
 #[non_exhaustive]
-pub enum Interrupted {
-    /// The group with this address did not answer, or its answer was malformed.
-    #[error("group {} of cluster {} gave no valid answer", crate::address::group(*.0), crate::address::cluster(*.0))]
-    Unanswered(u64),
+pub struct Interrupted {
+    /// The group's address.
+    pub group: u64,
 }
 
 /// The next thing that the caller of a [`Reconciler`] has to do.

@@ -8,7 +8,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 use transaction::carrier::Carrier;
 use transaction::mutants::{Mutant, plant};
-use transaction::reconcile::{Interrupted, Obstacle, Options, Outcome, Report};
+use transaction::reconcile::{Obstacle, Options, Outcome, Report};
 use transaction::regions::Regions;
 use transaction::{Ask, address};
 use zerocopy::IntoBytes;
@@ -114,9 +114,7 @@ impl Traffic {
             .bank
             .reconcile_with(Options::new(self.bank.now), answer)
         {
-            assert!(
-                matches!(error, Interrupted::Unanswered(group) if address::cluster(group) == silent)
-            );
+            assert_eq!(address::cluster(error.group), silent);
         }
     }
 }

@@ -132,25 +132,33 @@ impl Watch {
                 "{partner} no longer has a payment that was posted here: it, or the cluster that \
                  decided the payment, was restored from a backup or formatted again, so the books disagree"
             ),
-            what_to_do: format!(
-                "quorate transactions shows since when; settle the difference between the regions, \
-                 then run quorate transactions --dismiss {cluster}"
-            ),
+            what_to_do:
+                "quorate transactions shows since when; run quorate reconcile, which settles \
+                         the difference and ends this report"
+                    .to_owned(),
         }
     }
 
     fn stuck(&self, cluster: u32) -> Trouble {
         let decider = name_of(self.region.map(), cluster);
+        let (cause, what_to_do) = match self.region.map().successor_of(cluster) {
+            Some(_) => (
+                format!(
+                    "was restored from cluster {cluster}, and may have lost the end of a payment"
+                ),
+                "run quorate reconcile, which ends such payments",
+            ),
+            None => (
+                "does not report how a payment ended".to_owned(),
+                "quorate transactions lists the payments; start that cluster, run quorate reconcile \
+                 if it was restored, or add it to `lost` in the map if it is gone permanently",
+            ),
+        };
         Trouble {
             what: kinds::TRANSACTION_STUCK,
             is_failure: false,
-            text: format!(
-                "money stays reserved because {decider} does not report how a payment ended"
-            ),
-            what_to_do:
-                "quorate transactions lists the payments; start that cluster, or add it to \
-                         `lost` in the map if it is gone permanently"
-                    .to_owned(),
+            text: format!("money stays reserved because {decider} {cause}"),
+            what_to_do: what_to_do.to_owned(),
         }
     }
 }

@@ -199,7 +199,7 @@ impl Bookkeeper {
         for (group, transfers) in found {
             for transfer in transfers {
                 let due = places.get(&(group, transfer.id.get()));
-                let due = due.ok_or(Interrupted::Unanswered(group))?;
+                let due = due.ok_or(Interrupted { group })?;
                 let leg = &mut cases[due.case].legs[due.leg];
                 if (transfer.user_data_128, transfer.amount)
                     == (leg.transfer.id, leg.transfer.amount)
@@ -248,11 +248,7 @@ impl Bookkeeper {
             for (mut due, transfer) in sent {
                 let case = &mut *cases[due.case];
                 let leg = &mut case.legs[due.leg];
-                match statuses
-                    .next()
-                    .flatten()
-                    .ok_or(Interrupted::Unanswered(group))?
-                {
+                match statuses.next().flatten().ok_or(Interrupted { group })? {
                     status @ (CreateTransferStatus::Created | CreateTransferStatus::Exists) => {
                         let is_new = status == CreateTransferStatus::Created;
                         leg.entry = Some(Entry { transfer, is_new });

@@ -63,7 +63,7 @@ impl Exchange {
             let elements = answer
                 .as_deref()
                 .and_then(|bytes| <[R]>::ref_from_bytes(bytes).ok());
-            let elements = elements.ok_or(Interrupted::Unanswered(group))?;
+            let elements = elements.ok_or(Interrupted { group })?;
             replies
                 .entry(group)
                 .or_default()

@@ -297,7 +297,7 @@ impl Run {
         for (group, reservations) in found {
             for reservation in reservations {
                 let place = wanted.remove(&(group, reservation.id.get()));
-                let (at, timestamp) = place.ok_or(Interrupted::Unanswered(group))?;
+                let (at, timestamp) = place.ok_or(Interrupted { group })?;
                 let transfer = Transfer {
                     id: reservation.pending_id,
                     pending_id: 0.into(),
@@ -315,7 +315,7 @@ impl Run {
         wanted
             .keys()
             .next()
-            .map_or(Ok(()), |(group, _)| Err(Interrupted::Unanswered(*group)))
+            .map_or(Ok(()), |(group, _)| Err(Interrupted { group: *group }))
     }
 
     /// Returns, for each group, the payments that its partners lack. They include those that the

@@ -1,0 +1,308 @@
+//! Runs a reconciliation ([`transaction::reconcile`]) against the running clusters of a map.
+//!
+//! It first checks that every node knows the map's clusters and successions. A node with an older
+//! map would still accept payments and decisions from a surviving node of a replaced cluster.
+
+use std::collections::BTreeMap;
+use std::thread;
+use std::time::Duration;
+
+use net::client::{ClientConnection, ClientError as ConnectionError, ClientOptions};
+use net::inspect::{InspectHead, Topic};
+use raft::ids::GroupId;
+use serde_json::Value;
+pub use transaction::reconcile::{Case, Entry, Leg, Obstacle, Options, Outcome, Report};
+use transaction::reconcile::{Interrupted, Reconciler};
+pub use transaction::regions::Regions;
+use transaction::{Ask, address};
+
+use crate::client::discovery::Discovery;
+use crate::client::{Client, ClientError};
+use crate::config::NodeAddress;
+use crate::config::clock::SystemClock;
+use crate::network::tls::Tls;
+use ledger::instruction::operation;
+
+/// The pause before a node that has just started is asked for its map again.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The clusters of a map, each with the clusters that it succeeds.
+pub type Lineage = BTreeMap<u64, Vec<u64>>;
+
+pub(crate) fn lineage(map: &Regions) -> Lineage {
+    let all = map.all.iter();
+    all.map(|region| (region.cluster, map.recovery(region).succeeds.clone()))
+        .collect()
+}
+
+/// The way to one running cluster of the map.
+#[derive(Clone, Debug)]
+pub struct Cluster {
+    /// The cluster as a client, which moves money, and as an operator, who reads the nodes' status
+    /// and dismisses reports.
+    client: Discovery,
+    operator: Discovery,
+}
+
+impl Cluster {
+    /// Reaches a cluster without TLS, or with the certificate of one of its nodes or clients.
+    #[must_use]
+    pub fn new(discovery: Discovery) -> Self {
+        Self {
+            operator: discovery.clone(),
+            client: discovery,
+        }
+    }
+
+    /// Adds an operator's certificate, which a client's certificate needs beside it.
+    #[must_use]
+    pub fn with_operator(mut self, tls: Tls) -> Self {
+        self.operator.tls = Some(tls);
+        self
+    }
+
+    /// Returns the lineage in the map of the first node that reports one.
+    #[must_use]
+    pub fn lineage(&self, timeout: Duration) -> Option<Lineage> {
+        let mut nodes = self.operator.layout().nodes.iter();
+        nodes.find_map(|node| self.lineage_at(node, timeout).ok()?)
+    }
+
+    /// Returns the lineage in a node's map, or `None` if the node reports none.
+    fn lineage_at(
+        &self,
+        node: &NodeAddress,
+        timeout: Duration,
+    ) -> Result<Option<Lineage>, ConnectionError> {
+        let options = ClientOptions {
+            timeout,
+            clock: || SystemClock.now().0,
+            ..ClientOptions::new(self.operator.layout().cluster)
+        };
+        let mut core = match &self.operator.tls {
+            None => ClientConnection::connect_with(node.address, options),
+            Some(tls) => {
+                ClientConnection::connect_secured(node.address, options, tls.credentials())
+            }
+        }?;
+        core.ask(&InspectHead {
+            id: 1,
+            topic: Topic::Status,
+            argument: 0,
+        })?;
+        let status: Value =
+            serde_json::from_slice(&core.receive(timeout)?.bulk).unwrap_or_default();
+        Ok(serde_json::from_value(status["beside"]["map_clusters"].clone()).ok())
+    }
+
+    /// Checks that every node has a map with this lineage. If no cluster has a successor, nothing
+    /// has to be fenced off, and so a node may be down.
+    fn check_nodes(
+        &self,
+        region: &str,
+        expected: &Lineage,
+        timeout: Duration,
+    ) -> Result<(), ReconcileError> {
+        let began = SystemClock.now();
+        for node in &self.operator.layout().nodes {
+            let mut told = self.lineage_at(node, timeout);
+            while matches!(told, Ok(None))
+                && Duration::from_nanos(SystemClock.now().since(began)) < timeout
+            {
+                thread::park_timeout(PAUSE);
+                told = self.lineage_at(node, timeout);
+            }
+            let (region, node) = (region.to_owned(), node.id);
+            match told {
+                Ok(Some(found)) if found == *expected => {}
+                Ok(found) => {
+                    return Err(ReconcileError::OtherMap {
+                        region,
+                        node,
+                        found,
+                    });
+                }
+                Err(ConnectionError::Io(_) | ConnectionError::TimedOut)
+                    if expected.values().all(Vec::is_empty) => {}
+                Err(source) => {
+                    return Err(ReconcileError::NodeSilent {
+                        region,
+                        node,
+                        source,
+                    });
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The reasons why a reconciliation does not begin or does not end.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ReconcileError {
+    /// The caller gave no cluster with this region's number and groups.
+    #[error(
+        "region {0} is not among the given clusters, or has another number of groups than the map says"
+    )]
+    NotGiven(String),
+    /// The whole history was to be checked, although it has payments with a region that is gone.
+    #[error("the map lists a lost cluster, whose old payments would look partial")]
+    PeriodNeeded,
+    /// A node did not say which map it has.
+    #[error("node {node} of region {region} does not report its map: {source}")]
+    NodeSilent {
+        /// The name of the node's region.
+        region: String,
+        /// The node's id.
+        node: u32,
+        /// The reason.
+        source: ConnectionError,
+    },
+    /// A node's map has other clusters or successions.
+    #[error("node {node} of region {region} has {}", describe(found.as_ref()))]
+    OtherMap {
+        /// The name of the node's region.
+        region: String,
+        /// The node's id.
+        node: u32,
+        /// The lineage in the node's map, if it reports one.
+        found: Option<Lineage>,
+    },
+    /// A group did not answer. The repairs that were made before are valid.
+    #[error("group {group} of region {region} gave no valid answer")]
+    GroupSilent {
+        /// The name of the group's region.
+        region: String,
+        /// The group's number.
+        group: u64,
+        /// The reason, unless the answer was malformed.
+        source: Option<ClientError>,
+    },
+}
+
+fn describe(lineage: Option<&Lineage>) -> String {
+    let Some(lineage) = lineage else {
+        return "no map, or an older version of Quorate".to_owned();
+    };
+    let clusters = lineage
+        .iter()
+        .map(|(cluster, succeeds)| match succeeds.is_empty() {
+            true => cluster.to_string(),
+            false => format!("{cluster} (succeeds {succeeds:?})"),
+        });
+    format!(
+        "another map, with the clusters {}",
+        Vec::from_iter(clusters).join(", ")
+    )
+}
+
+/// The connections to one cluster, and the reason why its last failed request failed.
+struct Link {
+    client: Client,
+    operator: Client,
+    error: Option<ClientError>,
+}
+
+impl Link {
+    /// Sends requests one after the other, and gives up at the first that fails.
+    fn answer(&mut self, asks: &[(usize, &Ask)]) -> Vec<(usize, Vec<u8>)> {
+        let answers = asks.iter().map_while(|(at, ask)| {
+            let client = match ask.operation {
+                operation::MARK_PARTNER_PAYMENTS => &mut self.operator,
+                _ => &mut self.client,
+            };
+            let answer = client.request(
+                GroupId(address::group(ask.group)),
+                ask.operation,
+                ask.body.clone(),
+            );
+            Some((
+                *at,
+                answer
+                    .map_err(|error| self.error = Some(error))
+                    .ok()?
+                    .to_vec(),
+            ))
+        });
+        answers.collect()
+    }
+}
+
+/// Settles the payments between the regions of a map. `clusters` must have every region and
+/// decision cluster of the map, and `timeout` applies to each request.
+///
+/// # Errors
+/// Fails if a cluster is not given or does not answer, or if a node has another map.
+///
+/// # Panics
+/// Panics if a thread cannot be started.
+pub fn reconcile(
+    map: &Regions,
+    clusters: &[Cluster],
+    options: Options,
+    timeout: Duration,
+) -> Result<Report, ReconcileError> {
+    if options.since == 0 && !map.lost.is_empty() {
+        return Err(ReconcileError::PeriodNeeded);
+    }
+    let (mut links, expected) = (BTreeMap::new(), lineage(map));
+    for region in &map.all {
+        let cluster = clusters.iter().find(|one| {
+            let layout = one.client.layout();
+            (layout.cluster, layout.groups) == (region.cluster, region.groups)
+        });
+        let cluster = cluster.ok_or_else(|| ReconcileError::NotGiven(region.name.clone()))?;
+        cluster.check_nodes(&region.name, &expected, timeout)?;
+        let [client, operator] = [&cluster.client, &cluster.operator].map(|discovery| {
+            let mut client =
+                Client::discovered(discovery.clone(), u128::from(SystemClock.wall()) << 64);
+            client.set_patience(timeout);
+            client
+        });
+        links.insert(
+            region.cluster as u32,
+            Link {
+                client,
+                operator,
+                error: None,
+            },
+        );
+    }
+    let result = Reconciler::new(map, options).run(|asks| round(&mut links, asks));
+    result.map_err(|Interrupted { group, .. }| {
+        let cluster = address::cluster(group);
+        ReconcileError::GroupSilent {
+            region: map
+                .of_cluster(cluster)
+                .map(|region| region.name.clone())
+                .unwrap_or_default(),
+            group: address::group(group),
+            source: links.remove(&cluster).and_then(|link| link.error),
+        }
+    })
+}
+
+/// Sends one round of requests, to all clusters at once.
+fn round(links: &mut BTreeMap<u32, Link>, asks: &[Ask]) -> Vec<Option<Vec<u8>>> {
+    let mut answers = vec![None; asks.len()];
+    thread::scope(|scope| {
+        let mut threads = Vec::new();
+        for (cluster, link) in links {
+            let own = asks
+                .iter()
+                .enumerate()
+                .filter(|(_, ask)| address::cluster(ask.group) == *cluster);
+            let own: Vec<(usize, &Ask)> = own.collect();
+            if !own.is_empty() {
+                threads.push(scope.spawn(move || link.answer(&own)));
+            }
+        }
+        for thread in threads {
+            for (at, answer) in thread.join().expect("asking does not panic") {
+                answers[at] = Some(answer);
+            }
+        }
+    });
+    answers
+}
