@@ -15,7 +15,7 @@ use crate::settings::given::Settings;
 use crate::settings::join_lists;
 use crate::verbs::{
     balance, bench, cert, changes, cold, completion, config, credit, doctor, examples, explain,
-    format, history, import, inspect, keys, limits, man, members, proxy, start, status,
+    format, history, import, inspect, keys, limits, man, members, proxy, reconcile, start, status,
     transactions, upgrade,
 };
 
@@ -95,6 +95,8 @@ pub(crate) enum Verb {
     Limits(limits::Arguments),
     /// List open cross-group transactions and what they wait for
     Transactions(transactions::Arguments),
+    /// Settle the payments between regions after a restore
+    Reconcile(reconcile::Arguments),
     /// Read the log entries of a group, including archived ones
     History(history::Arguments),
     /// Show, add, remove and replace the nodes of a running cluster

@@ -102,6 +102,12 @@ impl Nodes {
         }
     }
 
+    /// Takes the addresses, and the certificates unless they are given, from this settings file.
+    pub(crate) fn with_config(mut self, config: Option<PathBuf>) -> Self {
+        self.config = config;
+        self
+    }
+
     /// Returns the cluster's number, addresses and certificates.
     pub(crate) fn contact(&self) -> Result<&Contact, Failure> {
         if let Some(contact) = self.contact.get() {

@@ -20,6 +20,7 @@ pub(crate) mod limits;
 pub(crate) mod man;
 pub(crate) mod members;
 pub(crate) mod proxy;
+pub(crate) mod reconcile;
 pub(crate) mod start;
 pub(crate) mod status;
 pub(crate) mod transactions;
@@ -59,6 +60,7 @@ pub(crate) fn run(verb: &Verb, output: Output) -> Result<Answer, Failure> {
         Verb::Changes(arguments) => changes::run(arguments),
         Verb::Limits(arguments) => limits::run(arguments, output),
         Verb::Transactions(arguments) => transactions::run(arguments, output),
+        Verb::Reconcile(arguments) => reconcile::run(arguments, output),
         Verb::Credit(arguments) => credit::run(arguments, output),
         Verb::History(arguments) => history::run(arguments, output),
         Verb::Completion(arguments) => Ok(completion::run(arguments)),

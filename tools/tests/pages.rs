@@ -135,8 +135,21 @@ fn commands_named_in_prose_exist_with_their_flags() {
 #[test]
 fn flags_named_in_prose_exist() {
     let verbs = [
-        "format", "start", "status", "balance", "changes", "import", "history", "bench", "doctor",
-        "inspect", "cold", "members", "upgrade", "limits",
+        "format",
+        "start",
+        "status",
+        "balance",
+        "changes",
+        "import",
+        "history",
+        "bench",
+        "doctor",
+        "inspect",
+        "cold",
+        "members",
+        "upgrade",
+        "limits",
+        "reconcile",
     ];
     let known: BTreeSet<String> = verbs.iter().flat_map(|verb| flags(&[verb])).collect();
     let others = ["docs/simulation.md", "CONTRIBUTING.md"];

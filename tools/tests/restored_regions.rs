@@ -19,7 +19,7 @@ use tempfile::TempDir;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use crate::caller::{Caller, account, batch, statuses, transfer};
-use crate::processes::{copy, quorate, signal, until};
+use crate::processes::{Nodes, copy, quorate, signal, until};
 use crate::regions::bank::{Bank, CREATED, PAYEE, PAYER, Plan, look_up};
 
 /// The indexes of the payer's region and the payee's region in every bank.
@@ -191,6 +191,106 @@ fn a_reservation_that_a_restored_decider_does_not_know_is_listed_and_reported() 
     assert_eq!(bank.check(&[payment]), 0);
     assert_eq!(open_transactions(&bank, US), [Value::Null; 0]);
     until("it is over", || !reports(&bank, US, "transaction_stuck"));
+}
+
+#[test]
+fn reconcile_books_the_payments_that_a_region_lost_when_it_was_put_back() {
+    let (base, mut bank) = open(PATIENT, &TWO_REGIONS, &[]);
+    pay_and_find(&mut bank, 1..3);
+    back_up(&mut bank, DE);
+    pay_and_find(&mut bank, 3..6);
+    restore(&mut bank, DE);
+    until("it is reported", || reports(&bank, US, "region_went_back"));
+    let lacks = "region us has no suspense account in ledger 1000";
+    assert_eq!(reconcile(&base, &bank, &[], 3).matches(lacks).count(), 3);
+    add_suspense_account(&base, &mut bank);
+
+    // From here on, `us` requires TLS.
+    assert!(bank.succeeds(&[
+        "cert",
+        "new",
+        "--domain=us.example",
+        "--cluster=1",
+        "--nodes=1"
+    ]));
+    assert!(bank.succeeds(&["cert", "add", "client", "books"]));
+    let tls = |holder: &str| format!("{}/tls/{holder}", base.path().display());
+    let flags = [
+        bank.flags(US, MAP),
+        vec![format!("--tls={}", tls("node-1"))],
+    ]
+    .concat();
+    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+    let folder = stop(&mut bank, US);
+    bank.regions[US].nodes[0].process = Some(Nodes::start(&[folder], "threads", &flags));
+    let went_back = || {
+        let status = document(&bank, US, &["status", "--tls", &tls("operator-admin")]);
+        let mut troubles = status["troubles"].as_array()?.iter();
+        Some(troubles.any(|one| one["what"] == "region_went_back"))
+    };
+    let (client, operator) = ("--tls=us=tls/client-books", "--tls=us=tls/operator-admin");
+    until("it is reported again", || went_back() == Some(true));
+    for alone in [client, operator] {
+        let said = reconcile(&base, &bank, &[alone], 1);
+        assert!(said.contains("a client's and an operator's"), "{said}");
+    }
+    for (flags, code, text) in [
+        (
+            ["--tls=us=tls/node-1", "--dry-run", "--output=json"],
+            3,
+            "\"new\": true",
+        ),
+        (
+            [client, operator, "--output=text"],
+            0,
+            "of 5 from account 9 to 200049 in ledger 1000\n",
+        ),
+        ([client, operator, "--since=1h ago"], 0, "booked earlier"),
+    ] {
+        let said = reconcile(&base, &bank, &flags, code);
+        assert_eq!(said.matches(text).count(), 3, "{said}");
+    }
+    until("the report ends", || went_back() == Some(false));
+}
+
+#[test]
+fn a_payment_of_a_replaced_cluster_waits_for_reconcile_which_needs_the_new_map_everywhere() {
+    let (base, mut bank) = open(PATIENT, &THREE_REGIONS, &[]);
+    pay_and_find(&mut bank, 1..3);
+    add_suspense_account(&base, &mut bank);
+    let payment = bank.payment(9, DE, &[US, THIRD], 5);
+    let _request = hold(&mut bank, &payment, THIRD, US);
+    bank.kill(DE, 0);
+    bank.start(THIRD, MAP);
+    let said = reconcile(&base, &bank, &[], 3);
+    assert!(said.contains("region de"), "{said}");
+
+    // The successor has none of the old cluster's payments.
+    bank.regions[DE].cluster = 50;
+    bank.format(DE, 0);
+    edit_map(&base, "cluster = 49\n", "cluster = 50\nsucceeds = 49\n");
+    edit_map(&base, "120s", "1s");
+    [DE, US].iter().for_each(|&at| bank.start(at, MAP));
+    let said = reconcile(&base, &bank, &[], 1);
+    assert!(
+        said.contains("node 1 of region in has another map"),
+        "{said}"
+    );
+    bank.start(THIRD, MAP);
+    for trouble in ["transaction_stuck", "region_went_back"] {
+        until(trouble, || reports(&bank, US, trouble));
+    }
+    let waits_for = open_transactions(&bank, US)[0]["waits_for"].to_string();
+    assert!(waits_for.contains("quorate reconcile"), "{waits_for}");
+    let said = reconcile(&base, &bank, &[], 0);
+    assert!(said.contains("posted: 0, voided: 1, partial: 2"), "{said}");
+    let debt = balance(&mut bank, US, 200_049);
+    let sums = [debt.debits_pending, debt.debits_posted, debt.credits_posted];
+    assert_eq!(sums.map(|sum| sum.get()), [0, 10, 10]);
+    assert_eq!(balance(&mut bank, US, PAYEE).credits_posted, 10);
+    until("the report ends", || {
+        !reports(&bank, US, "region_went_back")
+    });
 }
 
 #[test]
@@ -470,6 +570,38 @@ fn stop(bank: &mut Bank, at: usize) -> String {
     let mut process = node.process.take().expect("it runs");
     assert!(process.end().all(|status| status.success()));
     node.folder.clone()
+}
+
+fn edit_map(base: &TempDir, old: &str, new: &str) {
+    let path = base.path().join(MAP);
+    let map = std::fs::read_to_string(&path).expect("readable");
+    std::fs::write(path, map.replace(old, new)).expect("writable");
+}
+
+/// Creates account 9 in `us`, and names it as the suspense account in the map.
+fn add_suspense_account(base: &TempDir, bank: &mut Bank) {
+    assert_eq!(
+        bank.client(US).create_accounts(&[account(9, 1000)]),
+        [CREATED]
+    );
+    edit_map(base, "cluster = 1\n", "cluster = 1\nsuspense = [9]\n");
+}
+
+/// Runs `quorate reconcile` for all regions, checks its exit code, and returns all that it printed.
+fn reconcile(base: &TempDir, bank: &Bank, flags: &[&str], code: i32) -> String {
+    let mut command = quorate(&["reconcile", "--map", MAP]);
+    command.current_dir(base.path()).args(flags);
+    for (region, (name, _)) in bank.regions.iter().zip(THREE_REGIONS) {
+        command.arg(format!("--region={name}={}", region.nodes[0].listen));
+    }
+    let output = command
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .output();
+    let output = output.expect("the binary runs");
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert_eq!(output.status.code(), Some(code), "{said}");
+    said
 }
 
 /// Returns true if `quorate status` lists a trouble of this name for a region.

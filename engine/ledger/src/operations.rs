@@ -119,9 +119,9 @@ pub mod records {
     pub use crate::records::credit_limit::{CreditLimit, CreditLimitFilter};
     pub use crate::records::filter::{AccountFilter, QueryFilter, TransferFilter};
     pub use crate::records::limits::{EVENTS_MAX, MOMENTS_MAX, RAISES_MAX};
-    pub use crate::records::payment::PaymentPart;
     pub(crate) use crate::records::mark::MarkBody;
     pub use crate::records::mark::{Marked, Marks};
+    pub use crate::records::payment::PaymentPart;
     pub use crate::records::period::{AccountSums, BalanceAt, Moment, SumsFilter};
     pub use crate::records::status::CreateResult;
     pub use crate::records::transaction::{Answer, OpenTransaction};

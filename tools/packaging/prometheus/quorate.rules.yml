@@ -129,7 +129,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Another region has lost payments that {{ $labels.instance }} has posted"
-          description: quorate transactions names the region and the time.
+          description: quorate transactions names the region and the time, and quorate reconcile settles the difference.
       - alert: QuorateTransactionStuck
         expr: quorate_troubles{what="transaction_stuck"} > 0
         for: 5m

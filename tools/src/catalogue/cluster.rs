@@ -120,6 +120,17 @@ entries! {
         explanation: "The time given with --timeout has passed. Groups that have already received the change continue with \
             it by themselves. Running the same command again sends it to the other groups and waits again. Do not stop a \
             node that is being removed before the command has succeeded." }
+    MAP_NOT_EVERYWHERE { code: "E4060", title: "not every node is known to have this map of regions", exit: Failed,
+        fix: ["copy the map to the node that the cause names and restart it, then run the same command again",
+            "if that node is permanently lost, remove it from its cluster:  quorate members --remove NODE"],
+        explanation: "A node with an older map still accepts payments and decisions from a surviving node of a cluster that \
+            has been replaced. A reconciliation therefore begins only when every node of every region reports the clusters \
+            and the `succeeds` of the given map. The maps may differ in anything else. Nothing was changed." }
+    RECONCILIATION_STOPPED { code: "E4061", title: "a region did not answer during the reconciliation", exit: Failed,
+        fix: ["check that region with quorate status, then run the same command again"],
+        explanation: "Any group may have posted a payment that the others lack, so no payment is voided or booked without \
+            the answers of all groups. The payments that were settled before the failure stay settled, and a repetition \
+            books nothing twice. Every node must run a version that has this command." }
     SOURCE_EMPTY { code: "E4085", title: "the source of the import is empty", exit: Unhealthy,
         fix: ["check that --from and --from-cluster name the TigerBeetle cluster that your applications use"],
         explanation: "The source answers, but it has no account. An import would copy nothing, and its comparison of \

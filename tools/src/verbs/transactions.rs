@@ -8,6 +8,7 @@ use clap::Args;
 use engine::GroupId;
 use engine::client::{Client, ClientError};
 use engine::clock::SystemClock;
+use engine::region::reconcile::Cluster;
 use ledger::instruction::operation;
 use ledger::partners::PartnerPayment;
 use ledger::transaction::{OpenFilter, OpenTransaction};
@@ -44,8 +45,8 @@ pub(crate) struct Arguments {
     #[command(flatten)]
     pub(crate) nodes: Nodes,
 
-    /// Stop reporting the payments that this cluster has lost in a restore, after you have settled
-    /// the difference. This changes no balance
+    /// Stop reporting the payments that this cluster has lost in a restore, if you have settled
+    /// the difference without `quorate reconcile`. This changes no balance
     #[arg(long, value_name = "CLUSTER", value_parser = parse_cluster)]
     pub(crate) dismiss: Option<u64>,
 
@@ -97,6 +98,24 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
             .and_then(|()| add_missing(&mut client, group, arguments.dismiss, &mut report));
         let place = || format!("group {group} at {}", arguments.nodes.places());
         added.map_err(|error| crate::client::unanswered(&error, place()))?;
+    }
+    if report
+        .transactions
+        .iter()
+        .any(|open| open.decider_cluster != home)
+    {
+        let cluster = Cluster::new(arguments.nodes.discover(arguments.timeout)?);
+        // A client's certificate may not read the map, and then the plain description stays.
+        for (successor, former) in cluster.lineage(arguments.timeout).unwrap_or_default() {
+            for open in &mut report.transactions {
+                if former.iter().any(|old| *old as u32 == open.decider_cluster) {
+                    let old = open.decider_cluster;
+                    open.waits_for = format!(
+                        "quorate reconcile, because cluster {old} was restored as {successor}"
+                    );
+                }
+            }
+        }
     }
     report
         .transactions

@@ -120,6 +120,8 @@ fn bodies(row: &Operation) -> Vec<Vec<u8>> {
         RESERVE => Some([reserve.as_bytes(), imported.as_bytes()].concat()),
         RESOLVE | GET_TRANSACTION_STATES => Some(resolve.as_bytes().to_vec()),
         CLOSE_TIME | MARK_MOMENT => Some(FUTURE.to_le_bytes().to_vec()),
+        ledger::instruction::operation::GET_POSTED_PAYMENTS => Some(vec![0; 16]),
+        ledger::instruction::operation::LOOKUP_PAYMENTS => Some(number.as_bytes().to_vec()),
         GET_OPEN_TRANSACTIONS => Some(OpenFilter::default().as_bytes().to_vec()),
         _ => None,
     };

@@ -1,0 +1,209 @@
+//! `quorate reconcile` settles the payments between regions after a cluster has lost data.
+
+mod report;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use engine::addresses::place::Place;
+use engine::clock::SystemClock;
+use engine::region::reconcile::{Cluster, Options, ReconcileError, reconcile};
+use jiff::tz::TimeZone;
+use net::tls::name::Holder;
+use transaction::regions::{Region, Regions};
+
+use crate::answer::{Answer, formatted};
+use crate::catalogue::{cluster, usage};
+use crate::choices::Output;
+use crate::failure::Failure;
+use crate::moment::{Typed, parse_moment};
+use crate::nodes::Nodes;
+use crate::quantity::parse_positive_duration;
+use crate::{certificates, client, refusal};
+
+const EXAMPLES: &str = "\
+Examples:
+  quorate reconcile --map bank.toml --region de=127.0.0.1:4001 --region us=127.0.0.1:4101 --dry-run
+  quorate reconcile --map bank.toml --region de=/etc/quorate/quorate.toml --region us=us.bank.example:4000 --tls us=us/client-ops --tls us=us/operator-ops
+
+Each payment that a restore has touched becomes whole, becomes absent, or is booked to suspense \
+accounts. The command can be repeated. Its exit code is 0 if all is settled, and 3 if not.";
+
+/// The time by which the period begins before `--since`, because the regions' clocks differ.
+const CLOCK_MARGIN_NS: u64 = 60_000_000_000;
+
+/// Flags of `quorate reconcile`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Arguments {
+    /// The map of regions, with their settlement and suspense accounts
+    #[arg(long, value_name = "FILE", env = "QUORATE_MAP")]
+    map: PathBuf,
+
+    /// Name of a region with the address of one of its nodes (the port of core 0), or with the
+    /// settings file of a node on this machine. Give it for every region and decision cluster
+    #[arg(long, value_name = "NAME=HOST:PORT|FILE", value_parser = parse_named)]
+    region: Vec<(String, String)>,
+
+    /// Name of a region with the folder of a certificate for its cluster. Give a node's
+    /// certificate, or both a client's and an operator's
+    #[arg(long, value_name = "NAME=DIR", value_parser = parse_named)]
+    tls: Vec<(String, String)>,
+
+    /// The time to which the cluster was restored, in UTC unless it names a zone. Older payments
+    /// are not compared [default: the whole history]
+    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    since: Option<Typed>,
+
+    /// Show what would be done, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+
+    /// How long to wait for a group's answer
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_positive_duration)]
+    timeout: Duration,
+}
+
+fn parse_named(text: &str) -> Result<(String, String), String> {
+    let halves = text
+        .split_once('=')
+        .filter(|(name, value)| !name.is_empty() && !value.is_empty());
+    let (name, value) =
+        halves.ok_or("begin with the region's name and an equals sign, as in de=")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
+    let place = format!("--map {}", arguments.map.display());
+    let map = engine::region::read_map(&arguments.map);
+    let map = map.map_err(|error| refusal::of_engine(&error, &place))?;
+    check_names(arguments, &map)?;
+    let mut options = Options::new(SystemClock.wall());
+    options.is_dry_run = arguments.dry_run;
+    if let Some(since) = &arguments.since {
+        let moment = since
+            .resolve(&TimeZone::UTC, options.now)
+            .and_then(|moment| {
+                let is_past = moment.first <= options.now;
+                is_past
+                    .then_some(moment)
+                    .ok_or("the time lies in the future".to_owned())
+            });
+        let fix = "give the time to which the cluster was restored";
+        let moment = moment.map_err(|cause| wrong(cause, "--since", fix))?;
+        options.since = moment.first.saturating_sub(CLOCK_MARGIN_NS).max(1);
+    }
+    let clusters = map.all.iter().map(|region| {
+        let cluster = connect(arguments, region);
+        cluster.map_err(|failure| failure.also_at(&format!("region {}", region.name)))
+    });
+    let clusters = clusters.collect::<Result<Vec<Cluster>, Failure>>()?;
+    let found = reconcile(&map, &clusters, options, arguments.timeout);
+    let found = found.map_err(|error| failure(&error, place))?;
+    let report = report::Report::new(&map, &found, options);
+    let text = formatted(output, &report, report::render);
+    Ok(Answer::looked(text, report.settled))
+}
+
+fn wrong(cause: String, flag: &str, fix: &str) -> Failure {
+    Failure::new(&usage::CONFIGURATION, cause, flag).with_fix(vec![fix.to_owned()])
+}
+
+/// Checks that the flags name all regions of the map and no others.
+fn check_names(arguments: &Arguments, map: &Regions) -> Result<(), Failure> {
+    for (flag, values) in [("--region", &arguments.region), ("--tls", &arguments.tls)] {
+        if let Some((name, _)) = values.iter().find(|(name, _)| map.named(name).is_none()) {
+            let names: Vec<&str> = map.all.iter().map(|region| region.name.as_str()).collect();
+            let fix = format!("use one of these names: {}", names.join(", "));
+            return Err(wrong(format!("the map has no region {name}"), flag, &fix));
+        }
+    }
+    match map
+        .all
+        .iter()
+        .find(|region| given(&arguments.region, region).next().is_none())
+    {
+        Some(Region { name, .. }) => {
+            let cause =
+                format!("region {name} has no address, but every cluster of the map must answer");
+            Err(wrong(
+                cause,
+                "--region",
+                &format!("add  --region {name}=HOST:PORT"),
+            ))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Returns the values that a flag gives for a region.
+fn given<'a>(values: &'a [(String, String)], region: &'a Region) -> impl Iterator<Item = &'a str> {
+    let own = values.iter().filter(|(name, _)| *name == region.name);
+    own.map(|(_, value)| value.as_str())
+}
+
+fn connect(arguments: &Arguments, region: &Region) -> Result<Cluster, Failure> {
+    let (mut addresses, mut config) = (Vec::new(), None);
+    for value in given(&arguments.region, region) {
+        if Path::new(value).is_file() {
+            config = Some(PathBuf::from(value));
+            continue;
+        }
+        for address in value.split(',') {
+            addresses.push(address.parse::<Place>().map_err(|error| {
+                let cause = format!("{address} is neither a file nor an address: {error}");
+                wrong(
+                    cause,
+                    "--region",
+                    "give HOST:PORT of a node, or its settings file",
+                )
+            })?);
+        }
+    }
+    let (mut client, mut operator) = (None, None);
+    for dir in given(&arguments.tls, region).map(PathBuf::from) {
+        let tls = certificates::open_valid(&dir)?;
+        match tls.certificate().name.holder {
+            Holder::Operator(_) => operator = Some((dir, tls)),
+            _ => client = Some(dir),
+        }
+    }
+    let dir = client.or_else(|| Some(operator.as_ref()?.0.clone()));
+    let nodes = Nodes::new(Some(region.cluster), addresses, dir).with_config(config);
+    let cluster = Cluster::new(nodes.discover(arguments.timeout)?);
+    Ok(match operator {
+        Some((_, tls)) => cluster.with_operator(tls),
+        None => cluster,
+    })
+}
+
+fn failure(error: &ReconcileError, map: String) -> Failure {
+    let cause = error.to_string();
+    let refused = |cause| {
+        let fix =
+            "give --tls with a node's certificate, or twice, with a client's and an operator's";
+        Failure::new(&cluster::CERTIFICATE_REFUSED, cause, "--tls").with_fix(vec![fix.to_owned()])
+    };
+    match error {
+        ReconcileError::PeriodNeeded => wrong(
+            cause,
+            &map,
+            "give --since with a time after that cluster was lost",
+        ),
+        ReconcileError::NotGiven(_) => wrong(cause, &map, "give the map that the nodes have"),
+        ReconcileError::NodeSilent { source, .. } if client::is_forbidden(source) => refused(cause),
+        ReconcileError::GroupSilent { source, .. } => match source {
+            Some(engine::ClientError::TimedOut(Some(source))) if client::is_forbidden(source) => {
+                refused(format!("{cause}: {source}"))
+            }
+            Some(source) => Failure::new(
+                &cluster::RECONCILIATION_STOPPED,
+                format!("{cause}: {source}"),
+                map,
+            ),
+            None => Failure::new(&cluster::RECONCILIATION_STOPPED, cause, map),
+        },
+        _ => Failure::new(&cluster::MAP_NOT_EVERYWHERE, cause, map),
+    }
+}
