@@ -203,6 +203,16 @@ impl<B: AsRef<[u8]>> SegmentReader<B> {
         Ok((number < self.blocks()).then_some(number))
     }
 
+    /// Checks the stored bytes of every block against their checksum. This finds what a disk has
+    /// changed since the segment was written, and costs far less than [`Self::verify`], which also
+    /// decompresses and hashes them.
+    ///
+    /// # Errors
+    /// Returns the first damage that it finds.
+    pub fn verify_stored(&self) -> Result<(), Damage> {
+        (0..self.blocks()).try_for_each(|number| self.checked(number).map(drop))
+    }
+
     /// Returns the file's header, which every leaf of the Merkle tree covers.
     #[must_use]
     pub fn header_bytes(&self) -> &[u8] {
@@ -284,6 +294,14 @@ impl<B: AsRef<[u8]>> SegmentReader<B> {
         number: u32,
         unpacker: &mut Unpacker,
     ) -> Result<BlockHeader, Damage> {
+        let (header, stored) = self.checked(number)?;
+        let unpacked = unpacker.unpack(&header, stored, self.seed);
+        unpacked.map_err(|kind| self.block_damage(number, kind))?;
+        Ok(header)
+    }
+
+    /// Returns a block's header and stored bytes, which match their checksums and the footer.
+    fn checked(&self, number: u32) -> Result<(BlockHeader, &[u8]), Damage> {
         let damage = |kind| self.block_damage(number, kind);
         let contradiction = || damage(DamageKind::Contradiction);
         let row = self.row(number).ok_or_else(contradiction)?;
@@ -297,10 +315,7 @@ impl<B: AsRef<[u8]>> SegmentReader<B> {
         if !expected {
             return Err(damage(DamageKind::Misplaced));
         }
-        unpacker
-            .unpack(&header, stored, self.seed)
-            .map_err(damage)?;
-        Ok(header)
+        Ok((header, stored))
     }
 }
 
