@@ -117,3 +117,13 @@ pub(crate) struct Slice {
     /// The time at which background work must stop for this turn.
     pub(crate) until: Time,
 }
+
+impl Slice {
+    /// Returns a budget with half of the remaining time and bytes, and deducts those bytes.
+    pub(crate) fn take_half(&mut self, now: Time) -> Self {
+        let bytes = self.bytes / 2;
+        self.bytes -= bytes;
+        let until = now.plus(self.until.since(now) / 2);
+        Self { bytes, until }
+    }
+}

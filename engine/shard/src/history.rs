@@ -6,12 +6,15 @@
 
 mod answer;
 pub(crate) mod backfill;
+mod marks;
 pub mod merge;
 pub mod offload;
+pub mod orders;
 pub(crate) mod reader;
 pub(crate) mod retention;
 pub(crate) mod sealing;
 pub(crate) mod segment_builder;
+pub(crate) mod survey;
 
 pub use self::answer::{AnswerHead, Cursor, ENTRIES, Piece, PieceHead, parse};
 pub use crate::metrics::counts::HistoryCounts;

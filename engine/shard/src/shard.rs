@@ -433,6 +433,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 self.history.offloading.look_again = true;
                 self.turn.look_at_log = true;
             }
+            self.history.offloading.applied(slot, replica);
             if replica.is_ready {
                 self.turn.ready.push(slot);
                 left = true;

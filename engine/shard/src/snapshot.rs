@@ -7,6 +7,7 @@ pub mod restoring;
 pub(crate) mod serve;
 mod serve_entry;
 pub(crate) mod shortages;
+pub(crate) mod state_upload;
 
 use raft::ids::Time;
 
@@ -14,23 +15,26 @@ use crate::snapshot::chapter_scrub::ChapterScrub;
 use crate::snapshot::fetch::Fetches;
 use crate::snapshot::maintenance::Maintenance;
 use crate::snapshot::serve::Serves;
+use crate::snapshot::state_upload::StateUploads;
 
 /// The state of one shard's work on snapshots and chapters.
 pub(crate) struct Snapshots {
     pub(crate) maintenance: Maintenance,
     pub(crate) fetches: Fetches,
     pub(crate) serves: Serves,
+    pub(crate) state_uploads: StateUploads,
     pub(crate) chapter_scrub: ChapterScrub,
     /// The time until which the unused files of an interrupted snapshot installation are kept.
     pub(crate) strays_until: Option<Time>,
 }
 
 impl Snapshots {
-    /// Returns whether no snapshot or chapter is being written, fetched, served or scrubbed.
+    /// Returns whether no snapshot or chapter is being written, fetched, served, uploaded or scrubbed.
     pub(crate) fn is_idle(&self) -> bool {
         self.maintenance.is_idle()
             && self.fetches.is_empty()
             && self.serves.is_empty()
+            && self.state_uploads.is_idle()
             && self.chapter_scrub.is_idle()
     }
 }

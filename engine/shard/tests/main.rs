@@ -5,6 +5,8 @@
 mod accepted_loss;
 #[path = "main/backfill.rs"]
 mod backfill;
+#[path = "main/backup.rs"]
+mod backup;
 #[path = "main/chapter_scrub.rs"]
 mod chapter_scrub;
 #[path = "main/clocks.rs"]

@@ -140,6 +140,17 @@ impl SealedSegments {
         self.stored.insert(first, last);
     }
 
+    /// Forgets the receipts for all entries after `last`, which the present store does not have.
+    pub(crate) fn forget_stored_after(&mut self, last: u64) {
+        self.stored.remove(last + 1, u64::MAX);
+    }
+
+    /// Returns the files with entries that are not in the object store.
+    pub(crate) fn unstored(&self) -> impl Iterator<Item = &SealedSegment> {
+        let files = self.files.iter();
+        files.filter(|file| self.stored.rest_of(file.first, file.last).is_some())
+    }
+
     /// Records that the entries `first..=last` will never be sealed on this node.
     pub(crate) fn pass(&mut self, first: u64, last: u64) {
         self.passed.insert(first, last);

@@ -6,13 +6,15 @@
 //!     -> receipt applied -> local copies deleted
 //! ```
 //!
-//! - Only leaders upload. A new leader reads from the store how far its predecessor got.
+//! - Only leaders upload. A new leader first surveys the stored log, which shows how far its
+//!   predecessor got and whether the store has another history.
 //! - A leader without keys uploads nothing while a peer encrypts its objects.
 //! - A receipt is an ordinary log entry. A replica may delete its local copies only after it has
 //!   applied the receipt.
 //! - A step that fails or whose reply is lost is repeated. That is idempotent, because the names of
 //!   objects are derived from their content.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -26,8 +28,9 @@ use zerocopy::{FromBytes, Immutable, IntoBytes};
 
 use crate::context::{Context, Interfaces};
 use crate::group::receipt::Receipt;
-use crate::group::replica::Replica;
 use crate::history::Histories;
+use crate::history::orders::{Event, Order};
+use crate::history::survey::{Led, Survey};
 use crate::io::Io;
 use crate::limits;
 use crate::metrics::space_progress::SpaceProgress;
@@ -151,6 +154,18 @@ pub trait StoreClient {
     /// segments of these groups.
     fn tend(&mut self, groups: &[u64]);
 
+    /// Returns true if the client carries out orders. Otherwise leaders neither check the stored
+    /// log nor store states.
+    fn takes_orders(&self) -> bool {
+        false
+    }
+
+    /// Submits an order of a group's leader.
+    fn order(&mut self, _group: u64, _order: Order) {}
+
+    /// Appends the client's messages for leaders to `events`, each with its group.
+    fn poll_events(&mut self, _events: &mut Vec<(u64, Event)>) {}
+
     /// Returns the counters since the node started.
     fn counts(&self) -> StoreCounts;
 
@@ -184,6 +199,18 @@ pub(crate) struct Offloading {
     told: Vec<(u32, Term, Index)>,
     /// The time at which the store client is next informed which groups this core leads.
     tend_at: Time,
+    /// The slot that is offered an upload first, which rotates so that no group starves.
+    first_slot: u32,
+    /// The groups that this core leads, by slot.
+    pub(crate) led: BTreeMap<u32, Led>,
+    /// The number of surveys that the store client has not answered yet.
+    pub(crate) surveys: usize,
+    /// The number of the last log read for a survey.
+    pub(crate) last_token: u64,
+    /// The groups that must store a state, by slot, each with the lowest index that it may have.
+    pub(crate) states_due: BTreeMap<u32, Index>,
+    /// The store client's messages about states, each with the slot of its group.
+    pub(crate) state_events: Vec<(u32, Event)>,
 }
 
 impl Offloading {
@@ -204,8 +231,25 @@ impl Offloading {
         self.under_way.contains_key(&slot)
     }
 
+    pub(crate) fn awaits_receipt(&self, slot: u32) -> bool {
+        self.told.iter().any(|told| told.0 == slot)
+    }
+
+    pub(crate) fn takes_orders(&self) -> bool {
+        self.store().is_some_and(StoreClient::takes_orders)
+    }
+
+    pub(crate) fn order(&mut self, group: u64, order: Order) {
+        if let Some(store_client) = &mut self.store_client {
+            store_client.order(group, order);
+        }
+    }
+
     pub(crate) fn is_idle(&self) -> bool {
-        self.under_way.is_empty() && !self.look_again
+        self.under_way.is_empty()
+            && !self.look_again
+            && self.surveys == 0
+            && self.states_due.is_empty()
     }
 }
 
@@ -226,19 +270,58 @@ impl Histories {
             return;
         };
         let mut upload_results = std::mem::take(&mut self.offloading.upload_results);
+        let mut events = Vec::new();
         store_client.poll(&mut upload_results);
+        store_client.poll_events(&mut events);
         for upload_result in upload_results.drain(..) {
             self.upload_ended(context, upload_result, now);
         }
         self.offloading.upload_results = upload_results;
+        for (group, event) in events {
+            self.store_event(context, group, event, now);
+        }
         self.receipts_applied(context);
         if !self.offloading.look_again || now < self.offloading.retry_at {
             return;
         }
         self.offloading.look_again = false;
         self.remove_all_unneeded(context, now);
-        for slot in 0..context.groups.replicas.len() as u32 {
-            self.offer(context, slot, now);
+        let (first, slots) = (
+            self.offloading.first_slot,
+            context.groups.replicas.len() as u32,
+        );
+        for slot in (first..slots).chain(0..first) {
+            if self.survey(context, slot, now) {
+                self.follow_mark(context, slot);
+                self.offer(context, slot, now);
+            }
+        }
+    }
+
+    fn store_event<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        group: u64,
+        event: Event,
+        now: Time,
+    ) {
+        let Some(&slot) = context.groups.slots.get(&raft::ids::GroupId(group)) else {
+            return;
+        };
+        match event {
+            Event::Surveyed { term, log } => self.offloading.surveyed(slot, term, log, now),
+            Event::Damaged(first) => {
+                // The file would hold up all later ones, and the log still has its entries.
+                let is_in_log = context
+                    .io
+                    .wal
+                    .entries(group)
+                    .is_some_and(|log| log.0 <= first);
+                if is_in_log && !self.sealing.is_sealing(slot) {
+                    self.remove_sealed(context, slot, first, now);
+                }
+            }
+            event => self.offloading.state_events.push((slot, event)),
         }
     }
 
@@ -262,7 +345,7 @@ impl Histories {
         files.is_expected(now) || self.offloading.space.is_expected(now)
     }
 
-    /// Periodically informs the store client which groups this core leads.
+    /// Periodically informs the store client which groups this core leads and has surveyed.
     pub(crate) fn tend<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
         let Some(store_client) = &mut self.offloading.store_client else {
             return;
@@ -274,9 +357,13 @@ impl Histories {
         // A new leader must upload what its predecessor could not. If sealing has stopped for lack
         // of space, nothing else would trigger that.
         self.offloading.look_again = true;
-        let is_led = |replica: &&Replica<_>| replica.raft.role() == Role::Leader;
-        let led = context.groups.replicas.iter().filter(is_led);
-        let groups: Vec<u64> = led.map(|replica| replica.group.0).collect();
+        let led = self.offloading.led.iter().filter_map(|(slot, led)| {
+            let replica = &context.groups.replicas[*slot as usize];
+            let leads = (replica.raft.role(), replica.raft.term()) == (Role::Leader, led.term);
+            (leads && led.has_passed()).then_some(replica.group.0)
+        });
+        let may_write = !context.cluster.encryption.withholds_uploads();
+        let groups: Vec<u64> = led.filter(|_| may_write).collect();
         store_client.tend(&groups);
     }
 
@@ -314,12 +401,7 @@ impl Histories {
 
     fn offer<I: Interfaces>(&mut self, context: &mut Context<'_, I>, slot: u32, now: Time) {
         let replica = &mut context.groups.replicas[slot as usize];
-        if replica.files.sealed.files().is_empty()
-            || replica.raft.role() != Role::Leader
-            || !replica.is_sound()
-            || context.cluster.encryption.withholds_uploads()
-            || self.offloading.under_way.contains_key(&slot)
-        {
+        if self.offloading.under_way.contains_key(&slot) {
             return;
         }
         let Some((file, rest)) = replica.files.sealed.next_to_store() else {
@@ -328,11 +410,13 @@ impl Histories {
         if rest != (file.first, file.last) {
             // The store already has part of this file, so the rest is first sealed as a separate
             // file.
-            self.sealing.want(slot, replica);
+            if !self.sealing.is_sealing(slot) {
+                self.sealing.want(slot, replica);
+            }
             return;
         }
         if self.offloading.under_way.len() >= limits::UPLOADS_MAX {
-            self.offloading.look_again = true;
+            // The end of any upload causes another look.
             return;
         }
         let upload = Upload {
@@ -351,6 +435,7 @@ impl Histories {
         }
         if store_client.offer(upload).is_ok() {
             self.offloading.under_way.insert(slot, ());
+            self.offloading.first_slot = slot + 1;
         } else {
             self.offloading.look_again = true;
             self.offloading.retry_at = now.plus(limits::MAINTENANCE_RETRY_NS);
@@ -377,9 +462,24 @@ impl Histories {
             self.sealing.counts.store_failures += 1;
             self.offloading.space.failed();
             self.offloading.retry_at = now.plus(limits::STORE_RETRY_NS);
+            let takes_orders = self.offloading.takes_orders();
+            let led = self.offloading.led.get_mut(&slot);
+            if let Some(led) = led.filter(|led| takes_orders && led.has_passed()) {
+                led.survey = Survey::Due(now);
+            }
             return;
         };
         self.offloading.space.finished(now);
+        self.propose_receipt(context, slot, receipt, now);
+    }
+
+    pub(crate) fn propose_receipt<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        slot: u32,
+        receipt: Receipt,
+        now: Time,
+    ) {
         let replica = &mut context.groups.replicas[slot as usize];
         let payload = Bytes::copy_from_slice(receipt.as_bytes());
         let is_told = decide::propose_receipt(replica, slot, payload, context.turn, now);

@@ -69,6 +69,12 @@ impl Sealing {
         self.builder.is_none() && self.wanted.is_empty()
     }
 
+    /// Returns whether a segment of this group is being built from its log or from other segments.
+    pub(crate) fn is_sealing(&self, slot: u32) -> bool {
+        let builder = self.builder.as_ref();
+        builder.is_some_and(|one| one.slot == slot && !one.is_backfill())
+    }
+
     /// Returns whether the segment that is being built has this name. It will replace an existing
     /// file of that name.
     pub(crate) fn is_making(&self, name: Name) -> bool {

@@ -91,7 +91,7 @@ pub(crate) struct SegmentBuilder {
     pub(crate) name: Name,
     pub(crate) first: u64,
     /// The index of the last entry to seal. The file ends earlier if it reaches its size limit.
-    last: u64,
+    pub(crate) last: u64,
     file_bytes: u64,
     writer: SegmentWriter,
     source: Source,

@@ -2,7 +2,7 @@
 //!
 //! - The oldest segment is released first.
 //! - An entry is released only if a durable snapshot covers it. If the history is kept, the entry
-//!   must also be sealed.
+//!   must also be sealed or stored.
 //! - Entries that live followers or fetching peers still need are kept until the log is short of
 //!   space.
 
@@ -85,7 +85,11 @@ impl LogSpace {
         } else {
             snapshots.serves.wanted_from(slot).min(needed_from(replica))
         };
-        let history = history.reaches(slot, replica, first, last);
+        let history = if !presses && history.offloading.expects_receipts(replica) {
+            replica.files.sealed.reach(first)
+        } else {
+            history.reaches(slot, replica, first, last)
+        };
         let upto = last.min(covered).min(wanted).min(history);
         if upto < first {
             return false;

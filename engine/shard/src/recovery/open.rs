@@ -52,6 +52,7 @@ use crate::snapshot::chapter_scrub::ChapterScrub;
 use crate::snapshot::fetch::Fetches;
 use crate::snapshot::maintenance::Maintenance;
 use crate::snapshot::serve::Serves;
+use crate::snapshot::state_upload::StateUploads;
 use crate::turn::Turn;
 use crate::turn::decide;
 use crate::turn::persist::WriteQueue;
@@ -217,6 +218,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 maintenance: Maintenance::default(),
                 fetches: Fetches::default(),
                 serves: Serves::new(retention.serve_bytes_per_second, now),
+                state_uploads: StateUploads::default(),
                 chapter_scrub: ChapterScrub::new(scrub_rate, unread.unwrap_or_default(), now),
                 strays_until: has_strays.then(|| now.plus(limits::STRAYS_NS)),
             },

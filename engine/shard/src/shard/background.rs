@@ -10,7 +10,7 @@ use wal::archive::Completion;
 use crate::context::{Slice, Wants};
 use crate::limits;
 use crate::shard::Shard;
-use crate::snapshot::chapter_scrub;
+use crate::snapshot::{chapter_scrub, state_upload};
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// Does background work within this turn's time budget. `began` is the start of the turn, and
@@ -35,6 +35,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let (mut context, snapshots, history, log_space) = self.lend();
         snapshots.scrub_chapters(&mut context, now());
         history.offload(&mut context, now());
+        if let Some(cluster) = history.sealing.history.map(|history| history.cluster) {
+            snapshots.upload_states(&mut context, &mut history.offloading, cluster, now());
+        }
         if has_grown {
             log_space.relieve(&mut context, (snapshots, history));
         }
@@ -43,6 +46,13 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let served = snapshots.serve(&mut context, now());
         let fetched = snapshots.fetch(&mut context, history, &mut slice, now);
         let remembered = history.remember(&mut context, &mut slice, now);
+        let is_installing = !snapshots.fetches.is_empty();
+        if history.is_backing_up() {
+            // A long snapshot would otherwise use up every slice, and hold the backup back.
+            let mut half = slice.take_half(now());
+            history.seal(&mut context, &mut half, is_installing, now);
+            slice.bytes += half.bytes;
+        }
         let made = snapshots.maintenance.make(
             &mut context.groups.replicas,
             &mut *context.io.archive,
@@ -50,7 +60,6 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             &mut slice,
             now,
         );
-        let is_installing = !snapshots.fetches.is_empty();
         let sealed = history.seal(&mut context, &mut slice, is_installing, now);
         served.and(fetched).and(made).and(sealed).and(remembered)
     }
@@ -71,7 +80,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// are urgent.
     ///
     /// The budget is minimal during a short burst of requests, and is a share of the turn's
-    /// duration under sustained load. It is larger when memory or the log is short of space.
+    /// duration under sustained load. It is larger when memory or the log is short of space, and when
+    /// the backup falls behind.
     fn slice(&mut self, began: Time, is_busy: bool, now: Time) -> Slice {
         let spent = now.since(began);
         // Chapters get more time as the state that waits for them approaches its memory limit.
@@ -84,11 +94,14 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let presses = self.io.presses(&self.setup);
         let maintenance = &self.snapshots.maintenance;
         let is_late = maintenance.is_late(&self.groups.replicas, snapshot_bytes);
-        self.io.archive.hurry(hurries || presses || is_late);
+        let is_awaited = !self.history.offloading.states_due.is_empty();
+        self.io
+            .archive
+            .hurry(hurries || presses || is_late || is_awaited);
         let has_waited = now.since(self.turn.activity.unhurried_at);
         let nanos = if !is_busy {
             limits::MAINTENANCE_NS_IDLE
-        } else if presses || quarters >= 4 {
+        } else if presses || quarters >= 4 || self.history.is_backup_late() {
             spent.max(limits::MAINTENANCE_NS_URGENT)
         } else if !hurries && has_waited < limits::MAINTENANCE_PATIENCE_NS {
             limits::MAINTENANCE_NS_MIN
@@ -137,6 +150,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 }
                 Completion::Read(chapter_scrub::TOKEN, result) => {
                     snapshots.have_scrubbed(context, result, now);
+                }
+                Completion::Read(token, result) if token & state_upload::READ_BIT != 0 => {
+                    (snapshots.state_uploads).have_read(&mut history.offloading, token, result);
                 }
                 Completion::Read(token, result) => snapshots.serves.have_read(token, result),
             }

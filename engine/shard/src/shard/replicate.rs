@@ -25,6 +25,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             let Some((token, records)) = self.history.sealing.have_read(token, records) else {
                 continue;
             };
+            let Some((token, records)) = self.history.offloading.have_read(token, records) else {
+                continue;
+            };
             let Some((token, records)) = self.history.reads.have_read(token, records) else {
                 continue;
             };

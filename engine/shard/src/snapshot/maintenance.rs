@@ -120,6 +120,13 @@ impl Maintenance {
         })
     }
 
+    /// Returns whether a snapshot of the group was begun and is not yet its current state.
+    pub(crate) fn is_writing_snapshot(&self, slot: u32) -> bool {
+        let making = self.making.as_ref().filter(|making| making.slot == slot);
+        making.is_some_and(|making| !matches!(making.what, Content::Chapter(_)))
+            || self.recording.iter().any(|(of, _)| *of == slot)
+    }
+
     fn is_making(&self, name: Name) -> bool {
         let mut files = self.making.iter().chain(&self.handed);
         files.any(|making| making.name == name)

@@ -6,6 +6,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use sealed::SegmentReader;
+use shard::history::orders::{Event, Fingerprint, Mismatch, Order, StoredLog};
+use shard::manifest::{FileId, Manifest};
 use shard::offload::{LookupOutcome, LookupResult, StoreClient, StoreCounts, Upload, UploadResult};
 use shard::receipt::Receipt;
 
@@ -31,6 +33,11 @@ struct Inner {
     tended: BTreeMap<u64, u64>,
     /// True once a shard has allowed pages in a manifest.
     allows_pages: bool,
+    /// The indexes of group 0's stored states.
+    states: Vec<u64>,
+    /// True while the files of states are not read.
+    holds_states: bool,
+    mismatches: Vec<Mismatch>,
 }
 
 /// A handle to the in-memory object store. All clones share the same store.
@@ -42,6 +49,10 @@ pub(crate) struct VaultClient {
     vault: Vault,
     number: u64,
     questions: Vec<(u64, u64, u64)>,
+    events: Vec<(u64, Event)>,
+    /// The state that is being stored, and the number of its files that were read.
+    state: Option<(Manifest, usize)>,
+    is_reading: bool,
 }
 
 impl Vault {
@@ -78,6 +89,9 @@ impl Vault {
             vault: self.clone(),
             number: inner.store_clients,
             questions: Vec::new(),
+            events: Vec::new(),
+            state: None,
+            is_reading: false,
         }
     }
 
@@ -111,6 +125,19 @@ impl Vault {
         let mut inner = self.0.borrow_mut();
         let is_kept = |of: u64, last: u64| of != group || last > upto;
         inner.files.retain(|(of, _), (last, _)| is_kept(*of, *last));
+    }
+
+    pub(crate) fn states(&self) -> Vec<u64> {
+        self.0.borrow().states.clone()
+    }
+
+    pub(crate) fn hold_states(&self, holds: bool) {
+        self.0.borrow_mut().holds_states = holds;
+    }
+
+    /// Returns the reasons for which leaders have refused this store.
+    pub(crate) fn mismatches(&self) -> Vec<Mismatch> {
+        self.0.borrow().mismatches.clone()
     }
 
     pub(crate) fn allows_pages(&self) -> bool {
@@ -160,6 +187,24 @@ impl Inner {
             self.number,
             [7; 32],
         )
+    }
+
+    fn survey(&self, group: u64) -> StoredLog {
+        let mut log = StoredLog::default();
+        log.is_new = self.number == 0;
+        log.newest_state = self.states.last().copied().unwrap_or(0);
+        let newest = self.files.range((group, 0)..=(group, u64::MAX)).next_back();
+        if let Some(((_, first), (last, bytes))) = newest {
+            let entry = SegmentReader::open(bytes)
+                .unwrap()
+                .entry(*last)
+                .unwrap()
+                .unwrap();
+            let fingerprint = Fingerprint::of(entry.term, &entry.head, entry.payload_crc);
+            (log.last, log.entry) = (*last, Some((*last, fingerprint)));
+            log.receipt = Some(self.receipt(group, *first));
+        }
+        log
     }
 
     fn store(&mut self, upload: &Upload) -> UploadResult {
@@ -257,6 +302,64 @@ impl StoreClient for VaultClient {
         for group in groups {
             *inner.tended.entry(*group).or_default() += 1;
         }
+    }
+
+    fn takes_orders(&self) -> bool {
+        true
+    }
+
+    fn order(&mut self, group: u64, order: Order) {
+        let mut inner = self.vault.0.borrow_mut();
+        match order {
+            Order::Survey { term, .. } => {
+                let log = Some(inner.survey(group));
+                self.events.push((group, Event::Surveyed { term, log }));
+            }
+            Order::Refuse(mismatch) => inner.mismatches.push(mismatch),
+            Order::StoreState { manifest, .. } => self.state = Some((*manifest, 0)),
+            Order::AbandonState => self.state = None,
+            Order::Piece(_, bytes) => {
+                self.is_reading = false;
+                if let Some((manifest, read)) = &mut self.state {
+                    let (name, id) = manifest.files().nth(*read).unwrap();
+                    assert_eq!(bytes.map(|bytes| FileId::of(&bytes)), Some(id), "{name}");
+                    *read += 1;
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn poll_events(&mut self, events: &mut Vec<(u64, Event)>) {
+        events.append(&mut self.events);
+        let mut inner = self.vault.0.borrow_mut();
+        let may_read = !inner.holds_states && !self.is_reading;
+        let Some((manifest, read)) = self.state.clone().filter(|_| may_read) else {
+            return;
+        };
+        let (index, next) = (manifest.last.index.0, manifest.files().nth(read));
+        let event = if let Some((name, id)) = next {
+            self.is_reading = true;
+            let (token, offset, bytes) = (read as u64, 0, id.length as usize);
+            Event::Read {
+                token,
+                name,
+                offset,
+                bytes,
+            }
+        } else {
+            assert!(
+                inner.survey(manifest.group).last >= index,
+                "the log comes first"
+            );
+            inner.states.push(index);
+            self.state = None;
+            Event::StateEnded {
+                index,
+                is_stored: true,
+            }
+        };
+        events.push((manifest.group, event));
     }
 
     fn counts(&self) -> StoreCounts {

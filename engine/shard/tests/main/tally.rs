@@ -12,8 +12,8 @@ use std::sync::Arc;
 use raft::ids::Index;
 use raft::sender::Sender;
 use raft::state_machine::{
-    Admission, ChapterBytes, ChapterWork, Command, Handover, QueryCost, QuerySlice, Refusal,
-    RestoreError, StateMachine,
+    Admission, BackupMark, ChapterBytes, ChapterWork, Command, Handover, QueryCost, QuerySlice,
+    Refusal, RestoreError, StateMachine,
 };
 use shard::sessions::SESSION_OF;
 
@@ -27,6 +27,8 @@ const LET_GO: u8 = 4;
 /// The slow read that returns the number of payloads at its beginning, padded to the number of
 /// bytes in its payload.
 pub(crate) const SCAN: u8 = 5;
+/// The operation that marks its entry for a backup. With a payload, it also asks for a snapshot.
+pub(crate) const MARK: u8 = 6;
 
 thread_local! {
     /// The number of scans that this thread's state machines have begun.
@@ -78,6 +80,7 @@ pub(crate) struct Tally {
     pub(crate) held_until: Option<u64>,
     /// The bytes of the snapshot that is being restored, as far as they were received.
     taken: Option<Vec<u8>>,
+    mark: Option<BackupMark>,
 }
 
 impl Tally {
@@ -161,7 +164,7 @@ impl StateMachine for Tally {
     fn admit(&self, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
         match operation {
             ADD if payload.is_empty() => Err(Refusal::MalformedBody),
-            ADD => Ok(Admission::Write),
+            ADD | MARK => Ok(Admission::Write),
             LOOK | SCAN | SESSION_OF => Ok(Admission::Read),
             HOLD if payload.len() == 8 => Ok(Admission::Write),
             _ => Err(Refusal::UnknownOperation),
@@ -179,6 +182,12 @@ impl StateMachine for Tally {
     }
 
     fn apply(&mut self, command: Command<'_>, reply: &mut Vec<u8>) {
+        if command.operation == MARK {
+            let asks = (!command.payload.is_empty()).then_some(command.index);
+            let snapshot_at = asks.or(self.mark.and_then(|mark| mark.snapshot_at));
+            self.mark = Some(BackupMark::new(command.index, snapshot_at));
+            return;
+        }
         if [HOLD, LET_GO].contains(&command.operation) {
             self.newest = command.time.max(self.newest + 1);
             self.held_until = self.held_until.filter(|&until| until > self.newest);
@@ -231,6 +240,10 @@ impl StateMachine for Tally {
 
     fn time(&self) -> u64 {
         self.newest
+    }
+
+    fn backup_mark(&self) -> Option<BackupMark> {
+        self.mark
     }
 
     fn is_unfinished(&self) -> bool {

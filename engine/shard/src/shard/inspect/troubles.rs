@@ -80,20 +80,21 @@ pub(crate) fn troubles<D: Device, T: Transport, M: StateMachine>(
         found.push(of(kinds::CLOCK_WRONG, &notice, since(at), SET_CLOCK));
     }
     found.extend(of_lead(&shard.cluster.time, &since));
-    if let Some(at) = condition.store.fails_since {
+    let store = shard.history.offloading.store();
+    // The store may refuse one group while it accepts the files of others.
+    let refusal = store.and_then(|store| store.refusal());
+    let refused_since = refusal
+        .as_ref()
+        .map(|it| it.0.saturating_mul(1_000_000_000));
+    if let Some(at) = refused_since.or(condition.store.fails_since.and_then(since)) {
         let mut fails = of(
             kinds::STORE_FAILS,
             &Notice::StoreFails,
-            since(at),
+            Some(at),
             STORE_REMEDY,
         );
         fails.is_failure = true;
-        let last = shard
-            .history
-            .offloading
-            .store()
-            .and_then(|store| store.trouble());
-        if let Some((_, error)) = last {
+        if let Some((_, error)) = refusal.or_else(|| store?.trouble()) {
             fails.text = format!("{}: {error}", fails.text);
         }
         found.push(fails);

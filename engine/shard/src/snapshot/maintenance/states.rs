@@ -222,7 +222,7 @@ impl Snapshots {
         }
     }
 
-    /// Deletes the group's older snapshots and manifests that no peer is fetching.
+    /// Deletes the group's older snapshots and manifests that are neither fetched nor uploaded.
     pub(crate) fn retire<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -231,9 +231,9 @@ impl Snapshots {
     ) {
         let replica = &mut context.groups.replicas[slot as usize];
         let group = replica.group.0;
-        let (serves, io) = (&self.serves, &mut *context.io);
+        let (serves, uploads, io) = (&self.serves, &self.state_uploads, &mut *context.io);
         replica.files.retired.retain(|&(index, _)| {
-            let is_pinned = serves.is_pinned(slot, index);
+            let is_pinned = serves.is_pinned(slot, index) || uploads.is_pinned(slot, index);
             if !is_pinned {
                 io.remove(manifest_name(group, Index(index)), now);
                 io.remove(snapshot_name(group, Index(index)), now);

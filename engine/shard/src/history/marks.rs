@@ -1,0 +1,98 @@
+//! Seals a group's log up to its state machine's newest mark, so that a backup is only seconds old.
+//!
+//! - Only the leader seals for a mark. Followers wait for its receipts.
+//! - Receipts are no marks, so an idle group seals nothing.
+//! - While a file waits for the store, later entries stay in the log. They are sealed together
+//!   afterwards, so an outage leaves no pile of small files.
+
+use raft::effects::Role;
+use raft::state_machine::StateMachine;
+
+use crate::context::{Context, Interfaces};
+use crate::group::replica::Replica;
+use crate::history::Histories;
+use crate::history::offload::Offloading;
+use crate::history::orders::Order;
+
+impl Offloading {
+    /// Notices that a leader has applied the first entry of its term, or a mark.
+    #[inline]
+    pub(crate) fn applied<M: StateMachine>(&mut self, slot: u32, replica: &Replica<M>) {
+        if self.has_store() && replica.raft.role() == Role::Leader {
+            let mark = replica.machine.backup_mark().map(|mark| mark.index);
+            let led = self.led.get(&slot);
+            let led = led.filter(|led| led.term == replica.raft.term());
+            self.look_again |= led.is_none_or(|led| led.has_passed() && led.mark != mark);
+        }
+    }
+
+    /// Returns whether this replica can expect its leader to store the log within seconds.
+    pub(crate) fn expects_receipts<M: StateMachine>(&self, replica: &Replica<M>) -> bool {
+        self.has_store()
+            && replica.raft.role() != Role::Leader
+            && replica.machine.backup_mark().is_some()
+    }
+}
+
+impl Histories {
+    /// Requests the sealing and the state that the newest mark of a group asks for.
+    pub(crate) fn follow_mark<I: Interfaces>(&mut self, context: &mut Context<'_, I>, slot: u32) {
+        let (replica, offloading) = (
+            &mut context.groups.replicas[slot as usize],
+            &mut self.offloading,
+        );
+        let (Some(history), Some(led)) = (self.sealing.history, offloading.led.get_mut(&slot))
+        else {
+            return;
+        };
+        let mark = replica.machine.backup_mark();
+        let earlier = std::mem::replace(&mut led.mark, mark.map(|mark| mark.index));
+        let Some(mark) = mark else {
+            return;
+        };
+        let wanted = mark.index.0.max(led.waiting_state);
+        let snapshot_at = mark.snapshot_at.filter(|at| at.0 > led.newest_state);
+        if let Some(at) = snapshot_at.filter(|_| offloading.takes_orders()) {
+            offloading.states_due.entry(slot).or_insert(at);
+        }
+        if earlier.is_none() {
+            offloading.order(replica.group.0, Order::KeepForBackup);
+        }
+        let sealed = &replica.files.sealed;
+        let log = context.io.wal.entries(replica.group.0);
+        let is_sealed = log.is_some_and(|(first, _)| sealed.reach(first) >= wanted);
+        // A full file is part of a backlog, whose next file is sealed during the upload.
+        let mut waiting = sealed.unstored();
+        let is_next = (waiting.next()).is_none_or(|file| file.bytes >= history.file_bytes)
+            && waiting.next().is_none();
+        drop(waiting);
+        if is_sealed || !is_next || self.sealing.is_sealing(slot) || offloading.awaits_receipt(slot)
+        {
+            return;
+        }
+        if replica.durable.0 < wanted {
+            offloading.look_again = true;
+        } else {
+            self.sealing.want(slot, replica);
+        }
+    }
+
+    /// Returns whether a segment is being sealed for a backup that waits for it.
+    pub(crate) fn is_backing_up(&self) -> bool {
+        let builder = self.sealing.builder.as_ref();
+        let led = builder.and_then(|builder| self.offloading.led.get(&builder.slot));
+        led.is_some_and(|led| led.mark.is_some())
+    }
+
+    /// Returns whether another mark has arrived since the segment for a backup was begun.
+    pub(crate) fn is_backup_late(&self) -> bool {
+        self.sealing.builder.as_ref().is_some_and(|builder| {
+            let mark = self
+                .offloading
+                .led
+                .get(&builder.slot)
+                .and_then(|led| led.mark);
+            !builder.is_backfill() && mark.is_some_and(|mark| mark.0 > builder.last)
+        })
+    }
+}

@@ -1,0 +1,129 @@
+//! The messages between a shard and its store client by which a leader checks the stored log and
+//! stores states.
+//!
+//! ```text
+//! Survey -> Surveyed -> Accept or Refuse
+//! StoreState -> (Read -> Piece)* -> StateEnded
+//! ```
+
+use bytes::Bytes;
+use wal::archive::Name;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::group::manifest::Manifest;
+use crate::group::receipt::Receipt;
+
+/// The term and a checksum of an entry. The checksum covers the leader's clock in the entry's head,
+/// so it differs between two histories even if their terms and commands are equal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fingerprint {
+    pub(crate) term: u64,
+    checksum: u64,
+}
+
+impl Fingerprint {
+    /// Computes the fingerprint of an entry.
+    #[must_use]
+    pub fn of(term: u64, head: &[u8], payload_crc: u32) -> Self {
+        let checksum = xxh3_64_with_seed(head, payload_crc.into());
+        Self { term, checksum }
+    }
+}
+
+/// The end of a group's log in the store.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoredLog {
+    /// The index of the last stored entry, or 0 if there is none.
+    pub last: u64,
+    /// True if the store has never had an entry of the group.
+    pub is_new: bool,
+    /// The index and the fingerprint of the last entry that could be read.
+    pub entry: Option<(u64, Fingerprint)>,
+    /// The receipt for the newest segment, if that segment could be read.
+    pub receipt: Option<Receipt>,
+    /// The index of the newest stored state, or 0 if there is none.
+    pub newest_state: u64,
+}
+
+/// The reason why a leader does not write into the store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Mismatch {
+    /// The stored log is longer than the leader's.
+    Beyond {
+        /// The index of the last stored entry.
+        stored: u64,
+        /// The index of the leader's last applied entry.
+        own: u64,
+    },
+    /// The stored entry with this index is not the leader's.
+    Differs(u64),
+    /// The stored entry with this index cannot be read, and no receipt confirms it.
+    Unreadable(u64),
+}
+
+/// A request of a group's leader to the store client.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Order {
+    /// Makes sure that the store is this cluster's, and reads the end of the group's log.
+    Survey {
+        /// The cluster's number.
+        cluster: u128,
+        /// The leader's term, which the answer repeats.
+        term: u64,
+    },
+    /// The stored log, which ends at this index, is the leader's own.
+    Accept(u64),
+    /// The stored log is not the leader's own.
+    Refuse(Mismatch),
+    /// The group is being backed up, so its log may expire only when no kept moment needs it.
+    KeepForBackup,
+    /// Stores a snapshot and its chapters.
+    StoreState {
+        /// The cluster's number.
+        cluster: u128,
+        /// The list of the files.
+        manifest: Box<Manifest>,
+        /// The state machine's time at or after the snapshot.
+        time: u64,
+    },
+    /// Stops storing the state. No answer follows.
+    AbandonState,
+    /// The answer to the [`Event::Read`] with this token, or `None` if the file cannot be read.
+    Piece(u64, Option<Bytes>),
+}
+
+/// A message of the store client to a group's leader.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Event {
+    /// The answer to [`Order::Survey`].
+    Surveyed {
+        /// The term in the order.
+        term: u64,
+        /// The end of the stored log, or `None` if the store failed or is another cluster's.
+        log: Option<StoredLog>,
+    },
+    /// The client needs a piece of one of the state's files.
+    Read {
+        /// A number that the answer repeats.
+        token: u64,
+        /// The file.
+        name: Name,
+        /// The position of the piece in the file.
+        offset: u64,
+        /// The length of the piece, which is at most [`wal::archive::PIECE_BYTES_MAX`].
+        bytes: usize,
+    },
+    /// The answer to [`Order::StoreState`].
+    StateEnded {
+        /// The index of the state.
+        index: u64,
+        /// False if the upload failed and must be tried again.
+        is_stored: bool,
+    },
+    /// The offered segment that begins at this index is damaged on the node's disk.
+    Damaged(u64),
+}

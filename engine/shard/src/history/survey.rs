@@ -1,0 +1,268 @@
+//! The survey, by which a leader makes sure that the stored log is a part of its own.
+//!
+//! A copy of a cluster, or a cluster that lost entries, has the same number and the same indexes as
+//! the one that filled the store. If it uploaded, the store would mix two histories.
+//!
+//! - A leader writes nothing to the store until a survey in its term has passed. A failed upload
+//!   calls for another survey, because somebody else may have stored entries.
+//! - The leader waits until it has applied an entry of its term. It has then applied every entry
+//!   and every receipt that a predecessor can have stored.
+//! - If the last stored entry is the leader's own, so are all earlier ones.
+//! - If no copy of that entry is left on this node, only its term can be checked.
+//! - Receipts beyond the end of the stored log are from another store, and are forgotten.
+
+use raft::effects::Role;
+use raft::ids::{Index, Term, Time};
+use wal::{OwnedRecord, ReadError};
+use zerocopy::IntoBytes;
+
+use crate::context::{Context, Interfaces};
+use crate::group::replica::Replica;
+use crate::history::Histories;
+use crate::history::offload::Offloading;
+use crate::history::orders::{Fingerprint, Mismatch, Order, StoredLog};
+use crate::limits;
+
+/// The bit that marks the token of a log read as belonging to a survey.
+const READ_BIT: u64 = 1 << 58;
+/// The pause before a store with another history is surveyed again, in nanoseconds.
+const REFUSED_RETRY_NS: u64 = 20_000_000_000;
+
+/// The result of a log read.
+type Read = Result<Vec<OwnedRecord>, ReadError>;
+
+/// The progress of a group's survey.
+pub(crate) enum Survey {
+    /// The survey begins at this time.
+    Due(Time),
+    /// The store client is reading the end of the stored log.
+    Asked,
+    /// The leader's own entry must be found.
+    Answered(StoredLog),
+    /// The leader's own entry is being read from the log, with this token.
+    Reading(StoredLog, u64),
+    /// The read has ended. It has no result if the entry is damaged or was truncated meanwhile.
+    Read(StoredLog, Option<Fingerprint>),
+    Passed,
+}
+
+/// A leader's knowledge of its group in the store, which lasts for one term.
+pub(crate) struct Led {
+    pub(crate) term: Term,
+    pub(crate) survey: Survey,
+    /// True if the last survey found the stored log longer than the leader's.
+    was_beyond: bool,
+    /// The index of the newest mark that the leader has reacted to.
+    pub(crate) mark: Option<Index>,
+    /// The index of the newest stored state, or 0.
+    pub(crate) newest_state: u64,
+    /// The index of a snapshot that waits until the stored log reaches it, or 0.
+    pub(crate) waiting_state: u64,
+}
+
+impl Led {
+    const fn new(term: Term, survey: Survey) -> Self {
+        Self {
+            term,
+            survey,
+            was_beyond: false,
+            mark: None,
+            newest_state: 0,
+            waiting_state: 0,
+        }
+    }
+
+    pub(crate) const fn has_passed(&self) -> bool {
+        matches!(self.survey, Survey::Passed)
+    }
+}
+
+impl Offloading {
+    /// Returns whether the replica leads and has applied an entry of its term, and keeps a [`Led`]
+    /// for exactly that time.
+    fn leads<M>(&mut self, slot: u32, replica: &Replica<M>) -> bool {
+        let term = replica.raft.term();
+        if replica.raft.role() != Role::Leader
+            || replica.raft.term_at(replica.applied) != Some(term)
+        {
+            self.led.remove(&slot);
+            return false;
+        }
+        if self.led.get(&slot).is_none_or(|led| led.term != term) {
+            let survey = match self.takes_orders() {
+                true => Survey::Due(Time(0)),
+                false => Survey::Passed,
+            };
+            self.led.insert(slot, Led::new(term, survey));
+        }
+        true
+    }
+
+    /// Handles the store client's answer to a survey.
+    pub(crate) fn surveyed(&mut self, slot: u32, term: u64, log: Option<StoredLog>, now: Time) {
+        self.surveys -= 1;
+        if let Some(led) = self.led.get_mut(&slot).filter(|led| led.term.0 == term) {
+            let again = Survey::Due(now.plus(limits::STORE_RETRY_NS));
+            led.survey = log.map_or(again, Survey::Answered);
+            self.look_again = true;
+        }
+    }
+
+    /// Handles the result of a log read if it belongs to a survey, and otherwise returns it to the
+    /// caller.
+    pub(crate) fn have_read(&mut self, token: u64, read: Read) -> Option<(u64, Read)> {
+        if token & READ_BIT == 0 {
+            return Some((token, read));
+        }
+        let record = read.ok().and_then(|records| records.into_iter().next());
+        let own = record.map(|it| Fingerprint::of(it.term, &it.head, it.payload_crc));
+        for led in self.led.values_mut() {
+            if let Survey::Reading(log, asked) = &led.survey
+                && *asked == token
+            {
+                led.survey = Survey::Read(log.clone(), own);
+                self.look_again = true;
+            }
+        }
+        None
+    }
+}
+
+impl Histories {
+    /// Advances a group's survey. Returns true if this node leads the group and may write.
+    pub(crate) fn survey<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        slot: u32,
+        now: Time,
+    ) -> bool {
+        let replica = &context.groups.replicas[slot as usize];
+        let may_write = replica.is_sound() && !context.cluster.encryption.withholds_uploads();
+        if !self.offloading.leads(slot, replica) || !may_write {
+            return false;
+        }
+        let is_uploading = self.offloading.is_under_way(slot);
+        let (Some(history), Some(led)) = (self.sealing.history, self.offloading.led.get_mut(&slot))
+        else {
+            return false;
+        };
+        let next = match std::mem::replace(&mut led.survey, Survey::Asked) {
+            Survey::Due(at) if at <= now && !is_uploading => {
+                let (cluster, term) = (history.cluster, led.term.0);
+                self.offloading.surveys += 1;
+                (self.offloading).order(replica.group.0, Order::Survey { cluster, term });
+                Survey::Asked
+            }
+            Survey::Answered(log) => match self.find_own_entry(context, slot, log, now) {
+                Survey::Read(log, own) => self.judge(context, slot, &log, own, now),
+                other => other,
+            },
+            Survey::Read(log, own) => self.judge(context, slot, &log, own, now),
+            other => other,
+        };
+        self.offloading.led.get_mut(&slot).is_some_and(|led| {
+            led.survey = next;
+            led.has_passed()
+        })
+    }
+
+    /// Looks in memory, in the log and in the sealed segments for the entry that is to be compared.
+    fn find_own_entry<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        slot: u32,
+        log: StoredLog,
+        now: Time,
+    ) -> Survey {
+        let replica = &context.groups.replicas[slot as usize];
+        let Some((index, _)) = log.entry.filter(|_| log.last <= replica.applied.0) else {
+            return Survey::Read(log, None);
+        };
+        if let Some(entry) = replica.window.get(Index(index)) {
+            let own = Fingerprint::of(entry.term.0, entry.head.as_bytes(), entry.payload_crc);
+            return Survey::Read(log, Some(own));
+        }
+        if let Ok(Some(entry)) = replica.files.sealed.entry(index) {
+            let own = Fingerprint::of(entry.term, &entry.head, entry.payload_crc);
+            return Survey::Read(log, Some(own));
+        }
+        let (group, wal) = (replica.group.0, &mut context.io.wal);
+        let held = wal
+            .entries(group)
+            .map(|(first, count)| first..first + count);
+        if !held.is_some_and(|held| held.contains(&index)) {
+            return Survey::Read(log, None);
+        }
+        self.offloading.last_token += 1;
+        let token = READ_BIT | self.offloading.last_token;
+        match wal.read(group, index, index, limits::CATCH_UP_BYTES, token) {
+            Ok(()) => {
+                wal.submit(now.0);
+                Survey::Reading(log, token)
+            }
+            Err(ReadError::Busy) => Survey::Answered(log),
+            Err(_) => Survey::Read(log, None),
+        }
+    }
+
+    /// Accepts or refuses the stored log, and returns the survey's next stage.
+    fn judge<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        slot: u32,
+        log: &StoredLog,
+        own: Option<Fingerprint>,
+        now: Time,
+    ) -> Survey {
+        let replica = &mut context.groups.replicas[slot as usize];
+        let (group, mismatch) = (replica.group.0, mismatch(replica, log, own));
+        let is_beyond = matches!(mismatch, Some(Mismatch::Beyond { .. }));
+        let led = self.offloading.led.get_mut(&slot).expect("it is surveyed");
+        let was_beyond = std::mem::replace(&mut led.was_beyond, is_beyond);
+        if is_beyond && !was_beyond {
+            // A successor may have stored these entries. This leader then steps down meanwhile.
+            return Survey::Due(now.plus(limits::STORE_RETRY_NS));
+        }
+        if let Some(mismatch) = mismatch {
+            self.offloading.order(group, Order::Refuse(mismatch));
+            return Survey::Due(now.plus(match mismatch {
+                Mismatch::Unreadable(_) => limits::STORE_RETRY_NS,
+                _ => REFUSED_RETRY_NS,
+            }));
+        }
+        led.newest_state = log.newest_state;
+        self.offloading.order(group, Order::Accept(log.last));
+        let sealed = &mut replica.files.sealed;
+        if log.is_new || log.last > 0 {
+            sealed.forget_stored_after(log.last);
+        }
+        let is_confirmed = sealed.stored().holding(log.last).is_some();
+        if let Some(receipt) = log.receipt.filter(|_| !is_confirmed) {
+            self.propose_receipt(context, slot, receipt, now);
+        }
+        Survey::Passed
+    }
+}
+
+/// Compares the end of the stored log with the leader's own entry at that index.
+fn mismatch<M>(
+    replica: &Replica<M>,
+    log: &StoredLog,
+    own: Option<Fingerprint>,
+) -> Option<Mismatch> {
+    if log.last > replica.applied.0 {
+        let (stored, own) = (log.last, replica.applied.0);
+        return Some(Mismatch::Beyond { stored, own });
+    }
+    let Some((index, stored)) = log.entry else {
+        let is_confirmed =
+            log.last == 0 || replica.files.sealed.stored().holding(log.last).is_some();
+        return (!is_confirmed).then_some(Mismatch::Unreadable(log.last));
+    };
+    let is_own = match (own, replica.raft.term_at(Index(index))) {
+        (Some(own), _) => own == stored,
+        (None, Some(term)) => term.0 == stored.term,
+        (None, None) => stored.term <= replica.raft.term().0,
+    };
+    (!is_own).then_some(Mismatch::Differs(index))
+}

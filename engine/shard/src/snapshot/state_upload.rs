@@ -1,0 +1,212 @@
+//! Takes the snapshot that a mark asks for, and passes it with its chapters to the store client.
+//!
+//! ```text
+//! mark -> snapshot durable -> log stored up to the snapshot -> files read in pieces -> state stored
+//! ```
+//!
+//! - The stored log reaches every stored state, so a survey of the log also covers the states.
+//! - The snapshot's file stays until the upload ends, even if a newer snapshot replaces it.
+//! - The client asks for each piece, and the archive's thread reads it. The core copies nothing.
+//! - A leader that steps down abandons the upload. Its successor sees the same mark.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use raft::effects::Role;
+use raft::ids::{Index, Term, Time};
+use raft::state_machine::StateMachine;
+use wal::archive::{ArchiveError, Name};
+
+use crate::context::{Context, Interfaces};
+use crate::group::manifest::Manifest;
+use crate::history::offload::Offloading;
+use crate::history::orders::{Event, Order};
+use crate::limits;
+use crate::snapshot::Snapshots;
+
+/// The bit that marks the token of an archive read as belonging to the upload of a state. The other
+/// bits are the store client's token.
+pub(crate) const READ_BIT: u64 = 1 << 58;
+
+/// A state that is being uploaded, or that waits for the log or for another attempt.
+struct StateUpload {
+    term: Term,
+    manifest: Manifest,
+    time: u64,
+    /// The time from which the state may be passed to the client, or `None` while the client has it.
+    due: Option<Time>,
+}
+
+/// One shard's uploads of states.
+#[derive(Default)]
+pub(crate) struct StateUploads {
+    by_slot: BTreeMap<u32, StateUpload>,
+    /// The requested pieces that the archive has not accepted yet: token, file, offset and length.
+    pieces: VecDeque<(u64, Name, u64, usize)>,
+    /// The group of each piece that is being read, by the client's token.
+    reading: BTreeMap<u64, u64>,
+}
+
+impl StateUploads {
+    /// Returns whether an upload needs the group's snapshot at this index.
+    pub(crate) fn is_pinned(&self, slot: u32, index: u64) -> bool {
+        let upload = self.by_slot.get(&slot);
+        upload.is_some_and(|upload| upload.manifest.last.index.0 == index)
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.by_slot.is_empty() && self.pieces.is_empty() && self.reading.is_empty()
+    }
+
+    /// Passes a piece that the archive has read to the store client.
+    pub(crate) fn have_read(
+        &mut self,
+        offloading: &mut Offloading,
+        token: u64,
+        result: Result<Bytes, ArchiveError>,
+    ) {
+        let token = token & !READ_BIT;
+        if let Some(group) = self.reading.remove(&token) {
+            offloading.order(group, Order::Piece(token, result.ok()));
+        }
+    }
+}
+
+impl Snapshots {
+    /// Advances the uploads of states. `cluster` is the cluster's number.
+    pub(crate) fn upload_states<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        offloading: &mut Offloading,
+        cluster: u128,
+        now: Time,
+    ) {
+        for (slot, event) in std::mem::take(&mut offloading.state_events) {
+            self.state_event(context, offloading, slot, &event, now);
+        }
+        self.begin_states(context, offloading);
+        let mut abandoned = Vec::new();
+        for (&slot, upload) in &mut self.state_uploads.by_slot {
+            let replica = &context.groups.replicas[slot as usize];
+            let (group, index) = (replica.group.0, upload.manifest.last.index.0);
+            let stored = replica.files.sealed.stored().all().last();
+            if (replica.raft.role(), replica.raft.term()) != (Role::Leader, upload.term)
+                || context.cluster.encryption.withholds_uploads()
+            {
+                offloading.order(group, Order::AbandonState);
+                abandoned.push(slot);
+            } else if upload.due.is_some_and(|due| due <= now)
+                && stored.is_some_and(|(_, last)| *last >= index)
+                && offloading
+                    .led
+                    .get(&slot)
+                    .is_some_and(|led| led.has_passed())
+            {
+                upload.due = None;
+                let order = Order::StoreState {
+                    cluster,
+                    manifest: Box::new(upload.manifest.clone()),
+                    time: upload.time,
+                };
+                offloading.order(group, order);
+            }
+        }
+        for slot in abandoned {
+            self.end_state(context, offloading, slot, now);
+        }
+        let uploads = &mut self.state_uploads;
+        while let Some(&(token, name, offset, bytes)) = uploads.pieces.front()
+            && (context.io.archive).read(now.0, name, offset, bytes, READ_BIT | token)
+        {
+            uploads.pieces.pop_front();
+            uploads.reading.insert(token, name.group);
+        }
+    }
+
+    /// Pins the snapshots that marks have asked for, and requests those that do not exist yet.
+    fn begin_states<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        offloading: &mut Offloading,
+    ) {
+        let Offloading {
+            states_due,
+            led,
+            look_again,
+            ..
+        } = offloading;
+        states_due.retain(|&slot, at| {
+            let replica = &mut context.groups.replicas[slot as usize];
+            let is_open =
+                !self.state_uploads.by_slot.contains_key(&slot) && !replica.files.is_plain;
+            let Some(led) = led
+                .get_mut(&slot)
+                .filter(|led| is_open && led.newest_state < at.0)
+            else {
+                return false;
+            };
+            let manifest = replica.files.manifest.as_ref();
+            let Some(manifest) = manifest.filter(|manifest| manifest.last.index >= *at) else {
+                if !self.maintenance.is_writing_snapshot(slot) {
+                    self.maintenance.want_snapshot(slot, replica);
+                }
+                return true;
+            };
+            (led.waiting_state, *look_again) = (manifest.last.index.0, true);
+            let upload = StateUpload {
+                term: led.term,
+                manifest: manifest.clone(),
+                time: replica.machine.time(),
+                due: Some(Time(0)),
+            };
+            self.state_uploads.by_slot.insert(slot, upload);
+            false
+        });
+    }
+
+    fn state_event<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        offloading: &mut Offloading,
+        slot: u32,
+        event: &Event,
+        now: Time,
+    ) {
+        let uploads = &mut self.state_uploads;
+        match *event {
+            Event::Read {
+                token,
+                name,
+                offset,
+                bytes,
+            } => uploads.pieces.push_back((token, name, offset, bytes)),
+            Event::StateEnded { index, is_stored } if uploads.is_pinned(slot, index) => {
+                let replica = &context.groups.replicas[slot as usize];
+                if let Some(led) = offloading.led.get_mut(&slot).filter(|_| is_stored) {
+                    led.newest_state = led.newest_state.max(index);
+                }
+                // The snapshot may have failed because it is damaged, so a newer one is preferred.
+                let mark = replica.machine.backup_mark();
+                let is_asked_again = mark.and_then(|mark| mark.snapshot_at) > Some(Index(index));
+                if is_stored || is_asked_again || replica.files.snapshot_index().0 > index {
+                    self.end_state(context, offloading, slot, now);
+                } else if let Some(upload) = uploads.by_slot.get_mut(&slot) {
+                    upload.due = Some(now.plus(limits::STORE_RETRY_NS));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn end_state<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        offloading: &mut Offloading,
+        slot: u32,
+        now: Time,
+    ) {
+        self.state_uploads.by_slot.remove(&slot);
+        offloading.look_again = true;
+        self.retire(context, slot, now);
+    }
+}

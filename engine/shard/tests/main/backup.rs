@@ -1,0 +1,198 @@
+//! Tests that leaders store their log and their states when marks ask for it, and only in a store
+//! that has no other history.
+
+use net::request::Status;
+use raft::ids::{GroupId, Index};
+use shard::history::orders::Mismatch;
+use shard::manifest::snapshot_name;
+use shard::setup::RetentionOptions;
+use wal::device::memory::Crash;
+
+use crate::sealed_segments::TINY;
+use crate::snapshots::{SMALL, add_many, noise};
+use crate::tally::MARK;
+use crate::vault::Vault;
+use crate::world::{SECOND, Terms, World};
+
+/// The settings for a cluster that neither truncates its log nor takes snapshots by itself.
+const ROOMY: Terms = Terms {
+    retention: RetentionOptions {
+        snapshot_bytes: 1 << 30,
+        log_bytes: 1 << 30,
+        ..SMALL.retention
+    },
+    segments_max: 64,
+    ..SMALL
+};
+
+fn cluster(nodes: u32, terms: Terms, vault: &Vault) -> World {
+    let mut world = World::retention(nodes, 1, terms, Some(TINY), Some(vault.clone()));
+    world.elect();
+    world
+}
+
+/// Marks group 0, and returns the index of the mark.
+fn mark(world: &mut World, asks_for_snapshot: bool) -> u64 {
+    let leader = world.elect();
+    let payload = vec![1; asks_for_snapshot.into()];
+    let id = world.ask(leader, 0, MARK, &payload, false);
+    world.run_until(SECOND, "an answer", |world| world.reply(id).is_some());
+    let (head, _) = world.reply(id).unwrap();
+    assert_eq!(head.status, Status::Ok);
+    head.index
+}
+
+fn await_stored(world: &mut World, vault: &Vault, index: u64) {
+    let is_stored = |_: &World| vault.entry(0, index).is_some();
+    world.run_until(10 * SECOND, "the mark is stored", is_stored);
+}
+
+fn is_unbroken(vault: &Vault) -> bool {
+    let files = vault.files(0);
+    files[0].0 == 1 && files.windows(2).all(|pair| pair[0].1 + 1 == pair[1].0)
+}
+
+#[test]
+fn only_the_leader_seals_and_only_for_marks() {
+    let vault = Vault::default();
+    let mut world = cluster(3, SMALL, &vault);
+    world.add(0, b"unmarked");
+    world.run_for(5 * SECOND);
+    assert_eq!(vault.files(0), []);
+    for round in 0..40 {
+        add_many(&mut world, round * 2..round * 2 + 2, 30_000);
+        let index = mark(&mut world, false);
+        await_stored(&mut world, &vault, index);
+    }
+    world.run_for(SECOND);
+    let (files, leader) = (vault.files(0), world.elect());
+    world.run_for(10 * SECOND);
+    assert_eq!(vault.files(0), files, "receipts cause no uploads");
+    assert!(is_unbroken(&vault));
+    for node in 1..=3 {
+        let shard = world.shard(node);
+        assert!(shard.maintenance_counts().entries_released > 0);
+        assert_eq!(shard.seal_counts().sealed_files > 0, node == leader);
+        assert!(shard.sealed_of(GroupId(0)).unwrap().files().is_empty());
+    }
+}
+
+#[test]
+fn an_outage_leaves_one_small_file_and_its_backlog_drains_in_large_ones() {
+    let vault = Vault::default();
+    let mut world = cluster(1, ROOMY, &vault);
+    vault.cut(&[1]);
+    let mut index = 0;
+    for round in 1..=60 {
+        world.add(0, &noise(round, 9_000));
+        index = mark(&mut world, false);
+        world.run_for(SECOND / 2);
+    }
+    assert_eq!(world.shard(1).seal_counts().sealed_files, 1);
+    vault.cut(&[]);
+    await_stored(&mut world, &vault, index);
+    let files = vault.files(0);
+    assert!(
+        is_unbroken(&vault) && (4..=8).contains(&files.len()),
+        "{files:?}"
+    );
+}
+
+#[test]
+fn a_new_leader_stores_the_log_and_the_state_that_its_predecessor_owed() {
+    let vault = Vault::default();
+    let mut world = cluster(3, ROOMY, &vault);
+    add_many(&mut world, 0..40, 1_000);
+    let index = mark(&mut world, false);
+    await_stored(&mut world, &vault, index);
+    let leader = world.elect();
+    vault.cut(&[leader.into()]);
+    add_many(&mut world, 40..50, 1_000);
+    let index = mark(&mut world, true);
+    world.run_for(SECOND);
+    assert_eq!((vault.entry(0, index), vault.states()), (None, vec![]));
+    world.kill(leader, Crash::Nothing);
+    world.run_until(10 * SECOND, "a state", |_| !vault.states().is_empty());
+    assert!(vault.states()[0] >= index && is_unbroken(&vault));
+
+    world.start(leader);
+    world.run_for(10 * SECOND);
+    assert_eq!((vault.states().len(), vault.mismatches()), (1, vec![]));
+}
+
+#[test]
+fn a_snapshot_outlives_its_replacement_until_it_is_stored_and_the_log_goes_on_meanwhile() {
+    let vault = Vault::default();
+    let mut world = cluster(1, SMALL, &vault);
+    vault.hold_states(true);
+    add_many(&mut world, 0..20, 1_000);
+    mark(&mut world, true);
+    world.run_for(SECOND);
+    let snapshot = |world: &World| world.shard(1).replicas()[0].files.snapshot_index();
+    let first = snapshot(&world);
+    add_many(&mut world, 20..40, 10_000);
+    let index = mark(&mut world, false);
+    await_stored(&mut world, &vault, index);
+    world.run_for(SECOND);
+    assert!(Index(0) < first && first < snapshot(&world));
+    vault.hold_states(false);
+    world.run_for(2 * SECOND);
+    assert_eq!(vault.states(), [first.0]);
+    assert!(!world.stores[0].names().contains(&snapshot_name(0, first)));
+}
+
+#[test]
+fn a_cluster_from_an_old_copy_writes_nothing_until_it_gets_an_empty_store() {
+    let vault = Vault::default();
+    let mut world = cluster(1, ROOMY, &vault);
+    add_many(&mut world, 0..5, 1_000);
+    mark(&mut world, false);
+    world.run_for(SECOND);
+    let mut copy = world.after_crash(Crash::Everything, 0, 0);
+    add_many(&mut world, 5..15, 1_000);
+    let stored = mark(&mut world, false);
+    await_stored(&mut world, &vault, stored);
+    drop(world);
+    let (files, tended) = (vault.files(0), vault.tended(0));
+
+    copy.vault = Some(vault.clone());
+    copy.start(1);
+    copy.run_for(5 * SECOND);
+    assert!(matches!(vault.mismatches()[..], [Mismatch::Beyond { .. }]));
+    // The copy's log grows beyond the stored one, and has the same commands.
+    add_many(&mut copy, 5..40, 1_000);
+    mark(&mut copy, true);
+    copy.run_for(30 * SECOND);
+    assert_eq!(vault.mismatches().last(), Some(&Mismatch::Differs(stored)));
+    assert_eq!((vault.files(0), vault.tended(0)), (files, tended));
+    assert!(vault.states().is_empty());
+
+    // The receipts in its log are those of the old store.
+    let empty = Vault::default();
+    copy.kill(1, Crash::Everything);
+    copy.vault = Some(empty.clone());
+    copy.start(1);
+    copy.run_until(10 * SECOND, "a state", |_| !empty.states().is_empty());
+    assert!(is_unbroken(&empty));
+}
+
+#[test]
+fn a_cluster_that_is_formatted_again_differs_although_its_terms_and_commands_are_equal() {
+    let (vault, mut stored) = (Vault::default(), 0);
+    for is_again in [false, true] {
+        let mut world = cluster(1, ROOMY, &vault);
+        world.ahead[0] = is_again.into();
+        add_many(&mut world, 0..30, 1_000);
+        let index = mark(&mut world, false);
+        add_many(&mut world, 30..60, 1_000);
+        world.run_for(30 * SECOND);
+        stored = if is_again {
+            stored
+        } else {
+            vault.files(0)[0].1
+        };
+        assert!(index <= stored);
+    }
+    assert_eq!(vault.mismatches().last(), Some(&Mismatch::Differs(stored)));
+    assert_eq!(vault.files(0), [(1, stored)]);
+}
