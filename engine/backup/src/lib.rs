@@ -34,4 +34,7 @@ pub mod runner;
 
 pub mod state;
 
+pub mod uploader;
 pub mod verification;
+
+pub mod uploads;

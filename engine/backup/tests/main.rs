@@ -13,4 +13,6 @@ mod objects;
 
 mod retention;
 
+mod uploader;
+
 mod verification;

@@ -1,16 +1,13 @@
-//! The offload thread, one per node, which uploads sealed segments to the object store, reads old
-//! entries from it, and runs chores.
+//! The offload thread, one per node, which runs the [`Uploader`]. That stores sealed segments and
+//! states in the object store, reads old entries from it, and runs retention and chores.
 //!
 //! - Cores submit requests and poll for results, and never block. The outstanding requests of each
 //!   core are bounded.
-//! - A segment is verified completely before it is uploaded, so that a corrupt copy cannot replace
-//!   a valid one.
 //! - The thread has a lower priority than those that serve clients. It reports failures, and the
 //!   cores retry.
 //! - The thread ends with the node, and unfinished work starts again after a restart. Multipart
 //!   uploads resume, because the data folder records them.
 
-use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -18,23 +15,16 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use backup::uploader::{Answer, Settings, Uploader};
 use cold::chores::Plan;
-use cold::jobs::JobError;
 use cold::key::{FileKeeper, KeyKeeper};
-use cold::limits::LOOKUPS_MAX;
 use cold::location::Location;
-use cold::lookup::{Answer, Question};
-use cold::manifest::PageSizes;
-use cold::offload::{Offloads, Policy, UPLOADS_MAX};
-use cold::scheduler::{Scheduler, SchedulerCounts};
+use cold::offload::Policy;
 use cold::store::remote::{OpenError, Remote};
-use cold::tier::Tier;
 use rustc_hash::FxHashMap;
-use sealed::{Damage, SegmentReader};
+use shard::history::orders::{self, Event};
 use shard::merge::merge_segments;
-use shard::offload::{LookupOutcome, LookupResult, StoreClient, StoreCounts, Upload, UploadResult};
-use shard::receipt::Receipt;
-use wal::archive::Contents;
+use shard::offload::{LookupResult, StoreClient, StoreCounts, Upload, UploadResult};
 
 use crate::config::archive::{ArchiveOptions, ColdOptions, Retention};
 use crate::config::clock::SystemClock;
@@ -48,20 +38,13 @@ use crate::telemetry::notices::{Notices, Severity};
 const WAITING_MAX: usize = 4;
 /// The maximum number of outstanding lookups of old entries per core.
 const FINDING_MAX: usize = 8;
-/// The maximum total bytes of the files that the thread works on at once.
-const BYTES_MAX: u64 = 256 << 20;
 /// The bytes that jobs may process before the thread checks for new requests.
 const BUDGET_BYTES: usize = 8 << 20;
-/// How long the thread sleeps while tasks wait to be tried again.
-const PATIENCE: Duration = Duration::from_millis(50);
 /// How long the idle thread sleeps. It wakes only to check whether prefetching for the next hour is
 /// due.
 const REST: Duration = Duration::from_secs(60);
 /// The same refusal is logged once in this many seconds.
 const SAID_AGAIN: u64 = 600;
-/// The seconds after which a refused upload is no longer reported. A leader retries within seconds,
-/// so a core that has not retried for this long has stopped leading the group.
-const REFUSED_FOR: u64 = 60;
 /// The thread's nice value, which gives it a lower priority than the threads that serve clients.
 const NICENESS: i32 = 10;
 
@@ -109,6 +92,8 @@ enum Order {
     /// Find the file that holds an entry. The numbers are the core's token, the group and the
     /// entry's index.
     Find(Arc<Core>, u64, u64, u64),
+    /// Carry out an order of the leader of this group.
+    Leader(Arc<Core>, u64, orders::Order),
     /// Run the chores of these groups, which this node leads.
     Tend(Vec<u64>),
     /// A request to the store has completed.
@@ -121,6 +106,7 @@ enum Order {
 struct Core {
     answers: Sender<UploadResult>,
     found: Sender<LookupResult>,
+    events: Sender<(u64, Event)>,
     wake: Arc<dyn Fn() + Send + Sync>,
 }
 
@@ -165,27 +151,25 @@ impl OffloadThread {
             Retention::Lock(stay) => Policy::Lock(stay.as_secs()),
         };
         let remembered = dir.join(uploads::NAME);
-        let offloads = Offloads::new(Tier::new(store, is_secret, BYTES_MAX), policy)
-            .with_resumes(uploads::read(&remembered));
-        let scheduler = Scheduler::new(offloads, options.cache.0, plan(history, options));
+        let mut settings = Settings::new(plan(history, options));
+        (settings.policy, settings.is_encrypted) = (policy, is_secret);
+        (settings.cache_bytes, settings.resumes) = (options.cache.0, uploads::read(&remembered));
         let counters = Arc::new(Counters::new());
-        let offload_thread = Work {
-            scheduler,
-            remembered,
-            counters: Arc::clone(&counters),
-            notices,
-            next_token: 0,
-            askers: FxHashMap::default(),
-            finders: FxHashMap::default(),
-            pending_uploads: VecDeque::new(),
-            questions: VecDeque::new(),
-            last_trouble: Arc::from(""),
-            refused: None,
-            said: (0, Arc::from("")),
+        let shared = Arc::clone(&counters);
+        let run = move || {
+            let work = Work {
+                uploader: Uploader::new(store, settings),
+                remembered,
+                counters: shared,
+                notices,
+                cores: FxHashMap::default(),
+                said: (0, Arc::from("")),
+            };
+            work.run(&inbox);
         };
         let thread = thread::Builder::new()
             .name("offload".to_owned())
-            .spawn(move || offload_thread.run(&inbox))
+            .spawn(run)
             .map_err(|source| EngineError::Start { core: 0, source })?;
         let thread = Some(thread);
         Ok(Self(Arc::new(Coordinator {
@@ -199,9 +183,11 @@ impl OffloadThread {
     pub(crate) fn store_client(&self, wake: &Wake) -> Box<dyn StoreClient> {
         let (sender, answers) = channel();
         let (finder, found) = channel();
+        let (reporter, events) = channel();
         let core = Core {
             answers: sender,
             found: finder,
+            events: reporter,
             wake: wake.function(),
         };
         Box::new(OffloadClient {
@@ -209,6 +195,7 @@ impl OffloadThread {
             core: Arc::new(core),
             answers,
             found,
+            events,
             waiting: 0,
             finding: 0,
         })
@@ -276,6 +263,7 @@ struct OffloadClient {
     core: Arc<Core>,
     answers: Receiver<UploadResult>,
     found: Receiver<LookupResult>,
+    events: Receiver<(u64, Event)>,
     waiting: usize,
     finding: usize,
 }
@@ -334,6 +322,20 @@ impl StoreClient for OffloadClient {
             .send(Order::Tend(groups.to_vec()));
     }
 
+    fn takes_orders(&self) -> bool {
+        true
+    }
+
+    fn order(&mut self, group: u64, order: orders::Order) {
+        let order = Order::Leader(Arc::clone(&self.core), group, order);
+        // If the thread has ended, nothing is uploaded any more.
+        let _ = self.offload_thread.0.orders.send(order);
+    }
+
+    fn poll_events(&mut self, events: &mut Vec<(u64, Event)>) {
+        events.extend(self.events.try_iter());
+    }
+
     fn counts(&self) -> StoreCounts {
         self.offload_thread.0.counters.told()
     }
@@ -351,117 +353,80 @@ impl StoreClient for OffloadClient {
 
 /// The state of the offload thread.
 struct Work {
-    scheduler: Scheduler<Remote>,
+    uploader: Uploader<Remote>,
     remembered: PathBuf,
     counters: Arc<Counters>,
     notices: Notices,
-    next_token: u64,
-    /// Maps the token of each upload in the scheduler to its core and group. `finders` does the
-    /// same for lookups, with the core's own token.
-    askers: FxHashMap<u64, (Arc<Core>, u64)>,
-    finders: FxHashMap<u64, (Arc<Core>, u64)>,
-    /// The uploads that wait for capacity in the scheduler.
-    pending_uploads: VecDeque<(Arc<Core>, Upload)>,
-    questions: VecDeque<(Arc<Core>, Question)>,
-    last_trouble: Arc<str>,
-    /// The time and the error of the last upload if it failed, or `None` if it succeeded.
-    refused: Option<(u64, Arc<str>)>,
+    /// The core of each group for which a request has arrived.
+    cores: FxHashMap<u64, Arc<Core>>,
     /// The Unix time in seconds and the text of the last refusal that was logged.
     said: (u64, Arc<str>),
 }
 
 impl Work {
-    /// Takes requests, runs the scheduler, and notifies the cores.
+    /// Takes requests, runs the uploader, and notifies the cores.
     fn run(mut self, orders: &Receiver<Order>) {
         // The lower priority is optional: without it everything works as well.
         let _ = rustix::process::setpriority_process(None, NICENESS);
         loop {
-            let rests = self.scheduler.is_idle()
-                && self.pending_uploads.is_empty()
-                && self.questions.is_empty();
-            let order = orders.recv_timeout(if rests { REST } else { PATIENCE });
-            let second = SystemClock.wall() / 1_000_000_000;
-            match order {
-                Ok(Order::Store(core, upload)) => self.pending_uploads.push_back((core, upload)),
-                Ok(Order::AllowPages(group)) => {
-                    let tier = self.scheduler.offloads().tier();
-                    tier.allow_pages(group, PageSizes::USUAL);
-                }
-                Ok(Order::Find(core, token, group, index)) => {
-                    let question = Question {
-                        token,
-                        group,
-                        index,
-                    };
-                    self.questions.push_back((core, question));
-                }
-                Ok(Order::Tend(groups)) => {
-                    for group in groups {
-                        self.scheduler.tend(group, second);
-                    }
-                }
-                Ok(Order::Woken) | Err(RecvTimeoutError::Timeout) => {}
-                Ok(Order::End) | Err(RecvTimeoutError::Disconnected) => return,
-            }
-            self.hand_over();
             let now = SystemClock.now().0;
-            self.scheduler.turn(now, second, BUDGET_BYTES, &mut || now);
-            self.tell(second);
+            let wake_at = self.uploader.wake_at(now);
+            let first = match orders
+                .recv_timeout(wake_at.map_or(REST, |at| Duration::from_nanos(at - now)))
+            {
+                Ok(order) => order,
+                Err(RecvTimeoutError::Timeout) => Order::Woken,
+                Err(RecvTimeoutError::Disconnected) => return,
+            };
+            if !std::iter::once(first)
+                .chain(orders.try_iter())
+                .all(|order| self.take(order))
+            {
+                return;
+            }
+            let (now, wall) = (SystemClock.now().0, SystemClock.wall());
+            self.uploader.turn(now, wall, BUDGET_BYTES, &mut || now);
+            self.tell(wall / 1_000_000_000);
         }
     }
 
-    /// Passes waiting uploads and lookups to the scheduler, as far as it has capacity.
-    fn hand_over(&mut self) {
-        while self.askers.len() < UPLOADS_MAX
-            && let Some((core, upload)) = self.pending_uploads.pop_front()
-        {
-            if let Err(damage) = is_sound(&upload.contents) {
-                let (group, first) = (upload.group, upload.first);
-                let text = format!(
-                    "the sealed segment of group {group} from entry {first} on is damaged and is not stored: {damage}"
-                );
-                self.notices.say(Severity::Error, "not stored", 0, text);
-                let receipt = None;
-                // The send fails only if the core has ended.
-                let _ = core.answers.send(UploadResult { group, receipt });
-                (core.wake)();
-                continue;
+    /// Passes a request to the uploader. Returns false if the thread must end.
+    fn take(&mut self, order: Order) -> bool {
+        match order {
+            Order::Store(core, upload) => {
+                self.cores.insert(upload.group, core);
+                self.uploader.offer(upload);
             }
-            self.next_token += 1;
-            self.askers.insert(self.next_token, (core, upload.group));
-            let upload = cold::offload::SegmentUpload {
-                token: self.next_token,
-                group: upload.group,
-                first: upload.first,
-                last: upload.last,
-                file: upload.contents,
-            };
-            if self.scheduler.offer(upload).is_err() {
-                unreachable!("as many askers as uploads");
+            Order::AllowPages(group) => self.uploader.allow_pages(group),
+            Order::Find(core, token, group, index) => {
+                self.cores.insert(group, core);
+                self.uploader.find(token, group, index);
             }
+            Order::Leader(core, group, order) => {
+                self.cores.insert(group, core);
+                self.uploader.order(group, order);
+            }
+            Order::Tend(groups) => {
+                for group in groups {
+                    self.uploader
+                        .tend(group, SystemClock.wall() / 1_000_000_000);
+                }
+            }
+            Order::Woken => {}
+            Order::End => return false,
         }
-        while self.finders.len() < LOOKUPS_MAX
-            && let Some((core, question)) = self.questions.pop_front()
-        {
-            self.next_token += 1;
-            let token = self.next_token;
-            self.finders.insert(token, (core, question.token));
-            if self.scheduler.ask(Question { token, ..question }).is_err() {
-                unreachable!("as many finders as questions");
-            }
-        }
+        true
     }
 
     fn tell(&mut self, second: u64) {
-        if let Some(trouble) = self.scheduler.offloads().tier().next_trouble() {
+        if let Some(trouble) = self.uploader.next_trouble() {
             let text = format!("the object store: {trouble}");
             self.notices.say(Severity::Warning, "store", 0, text);
-            self.last_trouble = trouble.into();
             if let Ok(mut last) = self.counters.trouble.lock() {
-                *last = Some((second, Arc::clone(&self.last_trouble)));
+                *last = Some((second, trouble.into()));
             }
         }
-        if let Some(changed) = self.scheduler.offloads().changed_resumes()
+        if let Some(changed) = self.uploader.changed_resumes()
             && let Err(error) = uploads::write(&self.remembered, changed)
         {
             let place = self.remembered.display();
@@ -469,32 +434,27 @@ impl Work {
                 format!("cannot write {place}, so a restart repeats unfinished uploads: {error}");
             self.notices.say(Severity::Warning, "uploads", 0, text);
         }
-        self.counters.tell(&counts(&self.scheduler.counts()));
-        while let Some((token, result)) = self.scheduler.next_ended() {
-            let refused = result.as_ref().err();
-            self.refused = refused.map(|error| (second, error.to_string().into()));
-            if let Some((core, group)) = self.askers.remove(&token) {
-                tell_upload_result(&core, group, result);
-            }
-        }
+        self.counters.tell(&self.uploader.counts());
         self.tell_refusal(second);
-        while let Some((token, answer)) = self.scheduler.next_answered() {
-            if let Some((core, token)) = self.finders.remove(&token) {
-                tell_lookup_result(&core, token, answer, &self.notices);
+        while let Some((group, answer)) = self.uploader.next_answer() {
+            let Some(core) = self.cores.get(&group) else {
+                continue;
+            };
+            let is_sent = match answer {
+                Answer::Uploaded(result) => core.answers.send(result).is_ok(),
+                Answer::Found(result) => core.found.send(result).is_ok(),
+                Answer::Event(event) => core.events.send((group, event)).is_ok(),
+            };
+            if is_sent {
+                (core.wake)();
             }
         }
     }
-}
 
-impl Work {
     /// Reports since when the store refuses files, and logs when that begins, changes, persists and
     /// ends.
     fn tell_refusal(&mut self, second: u64) {
-        let is_stuck = self.scheduler.offloads().tier().is_stuck();
-        let stuck = || is_stuck.then(|| Arc::clone(&self.last_trouble));
-        let refused = self.refused.as_ref();
-        let refused = refused.filter(|refused| second < refused.0 + REFUSED_FOR);
-        let refusal = refused.map(|refused| Arc::clone(&refused.1)).or_else(stuck);
+        let refusal = self.uploader.refusal().map(Arc::<str>::from);
         let Ok(mut told) = self.counters.refusal.lock() else {
             return;
         };
@@ -515,77 +475,5 @@ impl Work {
             _ => {}
         }
         *told = refusal.map(|why| (since, why));
-    }
-}
-
-/// Checks every byte of a sealed segment, as read from the disk.
-fn is_sound(file: &Contents) -> Result<(), Damage> {
-    let file = SegmentReader::open((**file).as_ref())?;
-    file.verify(0, usize::MAX).map(drop)
-}
-
-fn tell_upload_result(core: &Core, group: u64, result: Result<cold::offload::Receipt, JobError>) {
-    let receipt = match result {
-        Ok(receipt) => {
-            let segment = receipt.segment;
-            Some(Receipt::new(
-                receipt.since,
-                (segment.first, segment.last),
-                segment.bytes,
-                receipt.number,
-                segment.hash.0,
-            ))
-        }
-        Err(error) => {
-            log::debug!("a sealed segment of group {group} is not stored: {error}");
-            None
-        }
-    };
-    // The send fails only if the core has ended.
-    let _ = core.answers.send(UploadResult { group, receipt });
-    (core.wake)();
-}
-
-fn tell_lookup_result(
-    core: &Core,
-    token: u64,
-    answer: Result<Answer, JobError>,
-    notices: &Notices,
-) {
-    let found = match answer {
-        Ok(Answer::Here(_, file)) => LookupOutcome::File(file),
-        Ok(Answer::Nowhere(next)) => LookupOutcome::Nowhere(next),
-        Err(error) => {
-            let text = format!("an old entry cannot be read from the object store: {error}");
-            notices.say(Severity::Warning, "not read", 0, text);
-            LookupOutcome::Failed
-        }
-    };
-    // The send fails only if the core has ended.
-    let _ = core.found.send(LookupResult { token, found });
-    (core.wake)();
-}
-
-const fn counts(counts: &SchedulerCounts) -> StoreCounts {
-    let (tier, chores) = (&counts.tier, &counts.chores);
-    StoreCounts {
-        requests: tier.tasks,
-        repeated: tier.repeated,
-        failed: tier.failed,
-        uploaded_bytes: tier.uploaded_bytes,
-        downloaded_bytes: tier.downloaded_bytes,
-        cache_hits: counts.reader.hits,
-        cache_misses: counts.reader.misses,
-        cache_bytes: counts.cached_bytes,
-        guessed_bytes: counts.guessed.fetched,
-        guessed_used_bytes: counts.guessed.used,
-        guessed_wasted_bytes: counts.guessed.wasted,
-        chores: chores.done,
-        chores_failed: chores.failed,
-        expired_segments: chores.expired,
-        joined_segments: chores.joined,
-        swept_objects: chores.swept.deleted,
-        locked_objects: chores.swept.locked,
-        uploads_given_up: counts.uploads_given_up,
     }
 }

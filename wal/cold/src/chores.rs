@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! expire: a manifest edit removes the expired segments
-//! merge:  download small segments, upload the merged one, and replace them in an edit
+//! merge:  download small segments, upload the merged one, and replace them in an edit; repeat
 //! sweep:  delete the unreferenced objects that are older than the grace period
 //! ```
 //!
@@ -19,10 +19,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use crate::jobs::JobError;
-use crate::jobs::publish::{Change, Wanted};
+use crate::jobs::publish::{Bounds, Change, Wanted};
 use crate::jobs::sweep::Swept;
 use crate::jobs::upload::{File, Resume};
-use crate::limits::{CHORES_MAX, PACED_MAX};
+use crate::limits::{CHORES_MAX, MERGES_PER_RUN, PACED_MAX};
 use crate::manifest::{Manifest, Retention, Stored};
 use crate::merging::joinable;
 use crate::name::{ContentHash, Segment};
@@ -100,6 +100,7 @@ struct Doing {
     named: u64,
     /// The first index of the segments that were merged in this run.
     merged: Option<u64>,
+    merges: u32,
     stage: ChoreStage,
     job: Option<JobId>,
     /// The manifest whose segments are merged. It must be read before the merged file is uploaded.
@@ -113,6 +114,8 @@ pub struct Chores {
     /// The second at which each group's chores were last queued. When the map is full, the groups
     /// that are due again are removed.
     last: BTreeMap<u64, u64>,
+    /// The highest index that may expire, for each group that has such a limit.
+    expiry_limits: BTreeMap<u64, u64>,
     doing: Option<Doing>,
     counts: ChoreCounts,
     paced_max: usize,
@@ -126,6 +129,7 @@ impl Chores {
             plan,
             waiting: VecDeque::new(),
             last: BTreeMap::new(),
+            expiry_limits: BTreeMap::new(),
             doing: None,
             paced_max: PACED_MAX,
             counts: ChoreCounts {
@@ -165,29 +169,27 @@ impl Chores {
         }
     }
 
+    /// Lets only those of a group's segments expire that end at or below `upto`, and never the
+    /// newest one, with which a leader compares its log. `None` removes this limit.
+    pub fn limit_expiry(&mut self, group: u64, upto: Option<u64>) {
+        match upto {
+            Some(upto) => self.expiry_limits.insert(group, upto),
+            None => self.expiry_limits.remove(&group),
+        };
+    }
+
     /// Starts the next job, unless one is running. `second` is the Unix time.
     pub(crate) fn go_on<S: ObjectStore>(&mut self, offloads: &mut Offloads<S>, second: u64) {
         if self.doing.is_none() {
-            let waiting = self.waiting.len();
-            for _ in 0..waiting {
-                let Some(group) = self.waiting.pop_front() else {
-                    break;
-                };
-                // A group's uploads take priority over its chores.
-                if offloads.is_moving(group) {
-                    self.waiting.push_back(group);
-                    continue;
-                }
-                self.doing = Some(Doing {
-                    group,
-                    named: 0,
-                    merged: None,
-                    stage: ChoreStage::Read,
-                    job: None,
-                    manifest: Manifest::empty(group),
-                });
-                break;
-            }
+            self.doing = self.waiting.pop_front().map(|group| Doing {
+                group,
+                named: 0,
+                merged: None,
+                merges: 0,
+                stage: ChoreStage::Read,
+                job: None,
+                manifest: Manifest::empty(group),
+            });
         }
         let Some(doing) = self.doing.as_mut().filter(|doing| doing.job.is_none()) else {
             return;
@@ -199,8 +201,14 @@ impl Chores {
             ChoreStage::Store { segment, .. } => offloads.resume_of(segment),
             _ => None,
         };
+        let limit = self.expiry_limits.get(&doing.group);
+        let before_last = known.last_index().saturating_sub(1);
+        let bounds = Bounds {
+            expires_upto: limit.map_or(u64::MAX, |upto| before_last.min(*upto)),
+            ..Bounds::NONE
+        };
         doing.job = doing
-            .begin(offloads.tier(), known, resume, &self.plan, second)
+            .begin(offloads.tier(), (known, bounds), resume, &self.plan, second)
             .ok();
     }
 
@@ -244,7 +252,9 @@ impl Chores {
     ) -> Result<Option<ChoreStage>, JobError> {
         let stage = std::mem::replace(&mut doing.stage, ChoreStage::Sweep);
         match (stage, result?) {
-            (ChoreStage::Read, Finished::Published(manifest)) if manifest.has_expired(second) => {
+            (ChoreStage::Read, Finished::Published(manifest))
+                if doing.merges == 0 && manifest.has_expired(second) =>
+            {
                 doing.named = manifest.segment_count();
                 offloads.remember(manifest);
                 Ok(Some(ChoreStage::Expire))
@@ -280,12 +290,12 @@ impl Chores {
                 Ok(Some(ChoreStage::Publish(put, parts)))
             }
             (ChoreStage::Publish(put, parts), Finished::Published(manifest)) => {
-                if manifest.names(&put.segment) {
-                    self.counts.joined += parts as u64;
-                    doing.merged = Some(put.segment.first);
-                }
+                let is_merged = manifest.names(&put.segment);
                 offloads.remember(manifest);
-                Ok(Some(ChoreStage::Sweep))
+                Ok(Some(self.after_merge(
+                    doing,
+                    is_merged.then_some((put.segment.first, parts)),
+                )))
             }
             (ChoreStage::Sweep, Finished::Swept(swept)) => {
                 let counts = &mut self.counts.swept;
@@ -297,6 +307,21 @@ impl Chores {
                 Ok(None)
             }
             _ => Err(JobError::Confused),
+        }
+    }
+
+    /// Counts a merge, given as its first index and its number of parts, and returns the next stage.
+    /// `None` means that another writer was faster.
+    fn after_merge(&mut self, doing: &mut Doing, merge: Option<(u64, usize)>) -> ChoreStage {
+        let Some((first, parts)) = merge else {
+            return ChoreStage::Sweep;
+        };
+        self.counts.joined += parts as u64;
+        doing.merged = Some(doing.merged.map_or(first, |earlier| earlier.min(first)));
+        doing.merges += 1;
+        match doing.merges < MERGES_PER_RUN {
+            true => ChoreStage::Read,
+            false => ChoreStage::Sweep,
         }
     }
 
@@ -348,7 +373,7 @@ impl Doing {
     fn begin<S: ObjectStore>(
         &self,
         tier: &mut Tier<S>,
-        known: Manifest,
+        (known, bounds): (Manifest, Bounds),
         resume: Option<Resume>,
         plan: &Plan,
         second: u64,
@@ -356,7 +381,9 @@ impl Doing {
         let wanted = Wanted::Joinable(plan.merge_bytes);
         match &self.stage {
             ChoreStage::Read => tier.publish_for(Change::Read, known, wanted),
-            ChoreStage::Expire => tier.publish_for(Change::Expire(second), known, wanted),
+            ChoreStage::Expire => {
+                tier.publish_within(Change::Expire(second), known, wanted, bounds)
+            }
             ChoreStage::Fetch { parts, files } => tier.download(parts[files.len()].segment),
             ChoreStage::Store {
                 segment,

@@ -65,6 +65,10 @@ pub const MERGE_MIN: usize = 8;
 /// The maximum number of small adjacent segments in one merge.
 pub const MERGE_MAX: usize = 64;
 
+/// The maximum number of merges in one run of a group's chores, after which other groups get their
+/// turn. That is enough for an hour of segments that are uploaded every two seconds, at any size.
+pub(crate) const MERGES_PER_RUN: u32 = 256;
+
 /// The maximum difference, in seconds, between the retention ends of segments that are merged.
 pub const MERGE_STAY_SPREAD: u64 = 86_400;
 

@@ -5,9 +5,16 @@ use std::mem::discriminant;
 use crate::limits::{MERGE_MAX, MERGE_MIN, MERGE_STAY_SPREAD};
 use crate::manifest::{Manifest, Stored};
 
+/// The fraction of the limit on merged files below which rewriting a segment costs less than the
+/// requests for it.
+const NEGLIGIBLE: u64 = 1_024;
+
 /// Returns the lowest limit on merged files under which these segments are merged. They must fit
 /// into it together, and each may take a quarter of it. Returns `None` if they are not adjacent or
 /// their retentions differ too much.
+///
+/// A segment that is larger than all the others together must be negligible. So a merge at least
+/// doubles the segment that holds an entry, and the entry is rewritten only a few times.
 pub(crate) fn bytes_needed(run: &[Stored]) -> Option<u64> {
     let retention = run.first()?.retention;
     let (mut sum, mut largest, mut next) = (0_u64, 0, Some(run[0].segment.first));
@@ -22,7 +29,8 @@ pub(crate) fn bytes_needed(run: &[Stored]) -> Option<u64> {
         largest = one.segment.bytes.max(largest);
         next = one.segment.last.checked_add(1);
     }
-    Some(sum.max(largest.checked_mul(4)?))
+    let factor = if largest > sum / 2 { NEGLIGIBLE } else { 4 };
+    Some(sum.max(largest.checked_mul(factor)?))
 }
 
 /// Returns the first run of segments that can be merged into one file of at most `bytes`. The

@@ -19,10 +19,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::jobs::JobError;
-use crate::jobs::publish::Change;
+use crate::jobs::publish::{Bounds, Change, Wanted};
 use crate::jobs::upload::{File, Resume};
 use crate::manifest::{Manifest, ManifestError, Retention};
-use crate::name::{ContentHash, Segment};
+use crate::name::{self, ContentHash, Segment};
 use crate::store::{ObjectStore, StoreError};
 use crate::tier::{Finished, JobId, Tier, TierBusy, stored};
 use crate::unfinished::Unfinished;
@@ -109,6 +109,8 @@ struct Moving {
     /// The retention, counted from the start of the upload. The store's lock and the manifest get
     /// the same end.
     retention: Retention,
+    /// See [`Offloads::trust_upto`].
+    trusted: Option<u64>,
 }
 
 /// The token and the result of a finished upload.
@@ -121,6 +123,8 @@ pub struct Offloads<S> {
     grace: u64,
     moving: Vec<Moving>,
     known: BTreeMap<u64, Manifest>,
+    /// For each group, the index up to which the stored log is known to be the caller's own.
+    trusted: BTreeMap<u64, u64>,
     ended: VecDeque<Ending>,
     /// Finished jobs of the tier that belong to other users, such as lookups and chores.
     others: VecDeque<crate::tier::Ending>,
@@ -139,6 +143,7 @@ impl<S: ObjectStore> Offloads<S> {
             grace: GRACE,
             moving: Vec::new(),
             known: BTreeMap::new(),
+            trusted: BTreeMap::new(),
             ended: VecDeque::new(),
             others: VecDeque::new(),
             unfinished: Unfinished::default(),
@@ -190,6 +195,13 @@ impl<S: ObjectStore> Offloads<S> {
         self.unfinished.stored(segment);
     }
 
+    /// Declares that the group's stored log is the caller's own as far as the index `last`. The
+    /// caller's uploads advance that index. From now on an upload replaces no other segment, and
+    /// fails with [`ManifestError::Overlap`] if somebody else has stored later entries.
+    pub fn trust_upto(&mut self, group: u64, last: u64) {
+        self.trusted.insert(group, last);
+    }
+
     /// Starts to upload a file. `next_ended` later returns the result.
     ///
     /// # Errors
@@ -201,6 +213,7 @@ impl<S: ObjectStore> Offloads<S> {
         let known = self.known.get(&segment_upload.group).cloned();
         self.moving.push(Moving {
             manifest: known.unwrap_or_else(|| Manifest::empty(segment_upload.group)),
+            trusted: self.trusted.get(&segment_upload.group).copied(),
             segment_upload,
             stage: UploadStage::Read,
             job: None,
@@ -231,6 +244,10 @@ impl<S: ObjectStore> Offloads<S> {
             let end = moving.ended(result);
             if let Some(end) = end {
                 let moving = self.moving.swap_remove(nth);
+                let trusted = self.trusted.get_mut(&moving.segment_upload.group);
+                if let (Some(trusted), Ok(receipt)) = (trusted, &end) {
+                    *trusted = receipt.segment.last.max(*trusted);
+                }
                 self.ended.push_back((moving.segment_upload.token, end));
                 self.remember(moving.manifest);
             }
@@ -344,7 +361,12 @@ impl Moving {
                 tier.upload_locked(*segment, file, resume, retention.locked_at(second))
             }
             UploadStage::Publish(segment) => {
-                tier.publish_around(stored(*segment, self.retention), known, indexes)
+                let bounds = Bounds {
+                    replaces: self.trusted.is_none(),
+                    ..Bounds::NONE
+                };
+                let wanted = Wanted::Range(segment.first, segment.last);
+                tier.publish_within(stored(*segment, self.retention), known, wanted, bounds)
             }
         };
         self.job = begun.ok();
@@ -361,7 +383,9 @@ impl Moving {
         match (&self.stage, result) {
             (UploadStage::Read, Ok(Finished::Published(manifest))) => {
                 self.manifest = manifest;
-                self.decide();
+                if let Err(error) = self.decide() {
+                    return Some(Err(error));
+                }
             }
             (UploadStage::Verify(asked), Ok(Finished::Verified(segment))) if segment == *asked => {
                 return Some(Ok(self.receipt(segment)));
@@ -421,7 +445,14 @@ impl Moving {
 
     /// Chooses the next stage from the freshly read manifest: verify a segment that overlaps the
     /// file, or else upload the file.
-    fn decide(&mut self) {
+    fn decide(&mut self) -> Result<(), JobError> {
+        let last = self.manifest.last_index();
+        if let Some(trusted) = self.trusted.filter(|trusted| *trusted < last) {
+            let name = name::edit(self.manifest.group, self.manifest.number);
+            let first = trusted + 1;
+            let error = ManifestError::Overlap { first, last };
+            return Err(JobError::Manifest { name, error });
+        }
         let (first, last) = (self.segment_upload.first, self.segment_upload.last);
         let mut segments = self.manifest.segments().iter().map(|one| one.segment);
         let overlapping = segments.find(|one| one.first <= last && first <= one.last);
@@ -429,6 +460,7 @@ impl Moving {
             || UploadStage::Upload(self.manifest.free_name(self.segment(), None)),
             UploadStage::Verify,
         );
+        Ok(())
     }
 
     fn segment(&self) -> Segment {

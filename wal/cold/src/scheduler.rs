@@ -1,9 +1,8 @@
 //! The scheduler of a node's work with its object store, which runs uploads, lookups and chores on
 //! one shared tier.
 //!
-//! - A group's chores wait until its uploads are finished.
-//! - The scheduler never blocks. Its caller provides the time, a work budget and random numbers,
-//!   and sleeps between calls.
+//! The scheduler never blocks. Its caller provides the time, a work budget and random numbers, and
+//! sleeps between calls.
 
 use crate::chores::{ChoreCounts, Chores, Plan};
 use crate::jobs::JobError;
@@ -72,6 +71,11 @@ impl<S: ObjectStore> Scheduler<S> {
     /// Queues a group's chores if they are due. See [`Chores::tend`].
     pub fn tend(&mut self, group: u64, second: u64) {
         self.chores.tend(group, second);
+    }
+
+    /// Limits the expiry of a group's segments. See [`Chores::limit_expiry`].
+    pub fn limit_expiry(&mut self, group: u64, upto: Option<u64>) {
+        self.chores.limit_expiry(group, upto);
     }
 
     /// Advances all uploads, lookups and chores. The arguments are those of [`Offloads::turn`].

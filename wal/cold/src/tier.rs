@@ -17,7 +17,7 @@ use crate::jobs::download::Download;
 use crate::jobs::groups::Groups;
 use crate::jobs::inventory::Inventory;
 use crate::jobs::lock_of::LockOf;
-use crate::jobs::publish::{Change, Publish, Wanted};
+use crate::jobs::publish::{Bounds, Change, Publish, Wanted};
 use crate::jobs::sweep::{Marks, Sweep, Swept};
 use crate::jobs::upload::{File, Resume, Upload};
 use crate::jobs::{Job, JobError, Step};
@@ -298,8 +298,18 @@ impl<S: ObjectStore> Tier<S> {
         known: Manifest,
         wanted: Wanted,
     ) -> Result<JobId, TierBusy> {
+        self.publish_within(change, known, wanted, Bounds::NONE)
+    }
+
+    pub(crate) fn publish_within(
+        &mut self,
+        change: Change,
+        known: Manifest,
+        wanted: Wanted,
+        bounds: Bounds,
+    ) -> Result<JobId, TierBusy> {
         let sizes = self.page_sizes.get(&known.group).copied();
-        let publish = Publish::partial(change, known, wanted, sizes);
+        let publish = Publish::partial(change, known, wanted, sizes).within(bounds);
         self.begin(Kind::Publish(Box::new(publish)), 0)
     }
 
@@ -472,6 +482,14 @@ impl<S: ObjectStore> Tier<S> {
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.jobs.is_empty() && self.finished.is_empty()
+    }
+
+    /// Returns whether a job can continue without an answer from the store, so that the owner should
+    /// call `turn` again at once.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        let is_ready = |running: &Running| matches!(running.phase, Phase::Ready);
+        self.jobs.values().any(is_ready)
     }
 
     /// Returns the counters.

@@ -394,9 +394,9 @@ fn chores_merge_and_expire_inside_pages_and_leave_no_garbage() {
     let mut node = node(Counted::default(), Policy::Expire(1_000), sizes);
     for index in 1..=1_600 {
         offload(&mut node, index, index);
-    }
-    for second in 1..=20 {
-        tend(&mut node, second);
+        if index == 320 {
+            tend(&mut node, index);
+        }
     }
     let merged: Vec<_> = (0..20)
         .map(|nth| line(nth * 16 + 1, nth * 16 + 16).segment)

@@ -161,7 +161,7 @@ fn chores_of_several_nodes_killed_at_any_step_lose_nothing() {
         let mut random = dice(seed + 900);
         let mut schedulers: Vec<Scheduler<Shared>> = (0..2).map(|_| world.scheduler()).collect();
         let (mut told, mut busy): (BTreeMap<u64, u64>, [bool; 2]) = (BTreeMap::new(), [false; 2]);
-        let mut next = 1;
+        let (mut next, mut offered) = (1, BTreeMap::new());
         for _ in 0..2_500 {
             let which = random() as usize % 2;
             if random().is_multiple_of(120) {
@@ -175,15 +175,16 @@ fn chores_of_several_nodes_killed_at_any_step_lose_nothing() {
                 let last = next + random() % 3;
                 assert!(scheduler.offer(upload(next, last)).is_ok(), "there is room");
                 busy[which] = true;
+                offered.entry(next).or_insert(world.second);
             }
             world.turn(scheduler, &mut random);
             if let Some((_, result)) = scheduler.next_ended() {
                 busy[which] = false;
                 if let Ok(receipt) = result {
                     let segment = receipt.segment;
-                    // The first receipt counts: a later one for the same entries changes nothing.
+                    // The retention begins with the upload, at the earliest when it is first offered.
                     for index in segment.first..=segment.last {
-                        told.entry(index).or_insert(world.second);
+                        told.entry(index).or_insert(offered[&segment.first]);
                     }
                     next = next.max(segment.last + 1);
                 }
@@ -195,10 +196,10 @@ fn chores_of_several_nodes_killed_at_any_step_lose_nothing() {
             .for_each(|scheduler| add(&mut sum, scheduler));
         let manifest = world.check(&format!("seed {seed}"));
         for (&index, &at) in &told {
-            let may_be_gone = policy != Policy::Keep && world.second > at + 700;
+            let may_be_gone = policy != Policy::Keep && world.second > at + 900;
             assert!(
                 may_be_gone || manifest.holding(index).is_some(),
-                "seed {seed}: entry {index}, told {} s ago, is named by nobody",
+                "seed {seed}: entry {index}, offered {} s ago, is named by nobody",
                 world.second - at
             );
         }

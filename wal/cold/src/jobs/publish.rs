@@ -48,10 +48,26 @@ pub enum Change {
     Sweep(BTreeSet<String>),
 }
 
+/// Limits on the segments that a change may remove.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Bounds {
+    /// The highest index that may expire.
+    pub(crate) expires_upto: u64,
+    /// False if a new segment may replace only another copy of the same file.
+    pub(crate) replaces: bool,
+}
+
+impl Bounds {
+    pub(crate) const NONE: Self = Self {
+        expires_upto: u64::MAX,
+        replaces: true,
+    };
+}
+
 impl Change {
-    fn removes(&self, stored: &Stored) -> bool {
+    fn removes(&self, stored: &Stored, bounds: Bounds) -> bool {
         match self {
-            Self::Expire(now) => stored.is_over(*now),
+            Self::Expire(now) => stored.is_over(*now) && stored.segment.last <= bounds.expires_upto,
             Self::Truncate { upto, now } => {
                 stored.segment.last <= *upto
                     && !matches!(stored.retention, Retention::Locked(end) if end >= *now)
@@ -61,28 +77,36 @@ impl Change {
     }
 
     /// Returns the next page that must be opened to find the edit for this change.
-    fn next_page(&self, manifest: &Manifest) -> Option<Link> {
+    fn next_page(&self, manifest: &Manifest, bounds: Bounds) -> Option<Link> {
         let mut links = manifest.links().iter().copied();
         let link = match self {
             Self::Read => None,
             Self::Put(put) => manifest.link_in(put.segment.first, put.segment.last),
-            Self::Expire(now) => links.find(|link| link.expires < *now),
+            Self::Expire(now) => {
+                links.find(|link| link.expires < *now && link.first <= bounds.expires_upto)
+            }
             Self::Truncate { upto, .. } => links.find(|link| link.first <= *upto),
             Self::Sweep(objects) => link_of_any(manifest, &firsts_of(manifest.group, objects)),
         }?;
-        let gone = manifest.segments().iter().filter(|one| self.removes(one));
+        let gone = manifest
+            .segments()
+            .iter()
+            .filter(|one| self.removes(one, bounds));
         (gone.count() < GONE_PER_EDIT).then_some(link)
     }
 
     /// Returns the edit that applies this change to the manifest, or `None` if nothing has to
     /// change.
-    fn edit(&self, manifest: &Manifest) -> Option<Edit> {
+    fn edit(&self, manifest: &Manifest, bounds: Bounds) -> Option<Edit> {
         match self {
             Self::Read => None,
             Self::Put(stored) if manifest.covers(&stored.segment) => None,
             Self::Put(stored) => Some(manifest.edit(Some(*stored), Vec::new())),
             Self::Expire(_) | Self::Truncate { .. } => {
-                let segments = manifest.segments().iter().filter(|one| self.removes(one));
+                let segments = manifest
+                    .segments()
+                    .iter()
+                    .filter(|one| self.removes(one, bounds));
                 let gone: Vec<u64> = segments.map(|stored| stored.segment.first).collect();
                 (!gone.is_empty()).then(|| manifest.edit(None, gone))
             }
@@ -208,6 +232,7 @@ pub struct Publish {
     wanted: Wanted,
     /// The sizes of new pages, if the caller allows pages.
     sizes: Option<PageSizes>,
+    bounds: Bounds,
     opener: Opener,
 }
 
@@ -224,6 +249,7 @@ impl Publish {
             state: PublishState::Double(1),
             wanted: Wanted::ALL,
             sizes: None,
+            bounds: Bounds::NONE,
             opener: Opener::new(),
         }
     }
@@ -248,6 +274,12 @@ impl Publish {
         (publish.wanted, publish.sizes) = (wanted, sizes);
         publish.opener.repairs = sizes.is_some();
         publish
+    }
+
+    /// Limits the segments that the change may remove.
+    pub(crate) const fn within(mut self, bounds: Bounds) -> Self {
+        self.bounds = bounds;
+        self
     }
 
     /// Creates the job that reads the manifest as it was after an edit whose number is a multiple
@@ -399,6 +431,22 @@ impl Publish {
         self.follow()
     }
 
+    /// Finds the edit for the change, in a copy of the manifest whose relevant pages are open.
+    fn decide(&self, copy: Manifest) -> PublishState {
+        let Some(edit) = self.change.edit(&copy, self.bounds) else {
+            return PublishState::Present(copy);
+        };
+        if let Some(put) = edit.put.filter(|_| !self.bounds.replaces) {
+            let (first, last) = (put.segment.first, put.segment.last);
+            let others = copy.segments().iter().map(|line| line.segment);
+            let mut overlapping = others.filter(|other| other.first <= last && first <= other.last);
+            if overlapping.any(|other| !other.is_same_file(&put.segment)) {
+                return self.failed(edit.number, ManifestError::Overlap { first, last });
+            }
+        }
+        PublishState::Prepare(edit, self.known.clone())
+    }
+
     /// Applies our own edit to a copy of the manifest, and decides whether it is a checkpoint.
     fn prepare(&self, edit: Edit, mut next: Manifest) -> PublishState {
         if let Err(error) = next.apply(&edit) {
@@ -464,7 +512,9 @@ impl Publish {
             PublishState::Apply(edit, _) => {
                 opener.open(&mut self.known, |known| known.link_touched_by(edit))
             }
-            PublishState::Decide(copy) => opener.open(copy, |copy| self.change.next_page(copy)),
+            PublishState::Decide(copy) => {
+                opener.open(copy, |copy| self.change.next_page(copy, self.bounds))
+            }
             PublishState::Prepare(edit, next) => {
                 opener.open(next, |next| next.link_touched_by(edit))
             }
@@ -522,10 +572,7 @@ impl Job for Publish {
             let confused = PublishState::Failed(JobError::Confused);
             self.state = match std::mem::replace(&mut self.state, confused) {
                 PublishState::Apply(edit, is_checkpoint) => self.apply(&edit, is_checkpoint),
-                PublishState::Decide(copy) => match self.change.edit(&copy) {
-                    Some(edit) => PublishState::Prepare(edit, self.known.clone()),
-                    None => PublishState::Present(copy),
-                },
+                PublishState::Decide(copy) => self.decide(copy),
                 PublishState::Prepare(edit, next) => self.prepare(edit, next),
                 PublishState::Pack(edit, loose) => {
                     let mut packed = loose.clone();

@@ -82,6 +82,14 @@ impl Manifest {
         paged.fold(self.segments.len() as u64, u64::saturating_add)
     }
 
+    /// Returns the last index of the newest segment, even if it is in a page that was not read, or 0
+    /// if there are no segments.
+    #[must_use]
+    pub fn last_index(&self) -> u64 {
+        let line = self.segments.last().map_or(0, |line| line.segment.last);
+        line.max(self.links.last().map_or(0, |link| link.last))
+    }
+
     /// Returns the names of the pages that were missing or damaged when this manifest was read.
     /// Their lines came from other objects instead.
     #[must_use]
@@ -144,7 +152,8 @@ impl Manifest {
 
     /// Returns the lowest index from which the store has every entry before `first`, which is the
     /// first index of a line.
-    pub(crate) fn unbroken_before(&self, first: u64) -> u64 {
+    #[must_use]
+    pub fn unbroken_before(&self, first: u64) -> u64 {
         let lines = self.segments.iter().rev().map(range_of_line);
         let links = self.links.iter().rev().map(range_of_link);
         let mut lines = lines.skip_while(|range| range.0 >= first).peekable();

@@ -1,0 +1,368 @@
+//! The uploader, which does all the work that a node's leaders have for the object store.
+//!
+//! It combines the cold tier's scheduler, which uploads, finds and merges sealed segments, with the
+//! procedures that survey a group, store its states and apply its retention. A node runs it in its
+//! offload thread, and the simulator runs it in simulated time. Both only pass the calls of
+//! [`shard::history::offload::StoreClient`] to it, and its answers back to the group's core.
+//!
+//! - The first write is the claim of the store, with which the first survey begins.
+//! - Segments go before states in every turn, and states keep only a few requests in flight.
+//! - A group's chores run after its retention, which says how much of the log may expire.
+
+mod procedures;
+mod shared;
+mod survey;
+
+use std::cell::{Cell, RefMut};
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+
+use cold::chores::Plan;
+use cold::jobs::JobError;
+use cold::jobs::upload::Resume;
+use cold::lookup::{self, Question};
+use cold::manifest::{ManifestError, PageSizes};
+use cold::name::Segment;
+use cold::offload::{Offloads, Policy, SegmentUpload};
+use cold::scheduler::Scheduler;
+use cold::store::ObjectStore;
+use cold::tier::Tier;
+use sealed::SegmentReader;
+use shard::history::offload::{LookupOutcome, LookupResult, StoreCounts, Upload, UploadResult};
+use shard::history::orders::Event;
+
+use self::procedures::Queue;
+use self::shared::Side;
+use crate::runner::Runner;
+use crate::state::File;
+use crate::uploads::Files;
+
+/// The nanoseconds between turns while requests wait for an answer or for another attempt.
+const PATIENCE_NS: u64 = 50_000_000;
+/// The seconds after which a refusal is no longer reported. A leader tries again within half that
+/// time, so a core that has not done so has stopped leading the group.
+const REFUSED_FOR: u64 = 60;
+
+/// The settings of an uploader.
+#[non_exhaustive]
+pub struct Settings {
+    /// The settings of chores.
+    pub plan: Plan,
+    /// The retention of new objects.
+    pub policy: Policy,
+    /// True if new objects are encrypted.
+    pub is_encrypted: bool,
+    /// The size in bytes of the cache of downloaded segments.
+    pub cache_bytes: u64,
+    /// The maximum total bytes of the segments that are transferred at a time.
+    pub transfer_bytes: u64,
+    /// The sizes of new pages in manifests.
+    pub page_sizes: PageSizes,
+    /// The multipart uploads that an earlier process left unfinished.
+    pub resumes: Vec<(Segment, Resume)>,
+}
+
+impl Settings {
+    /// Returns the settings for these chores, without encryption and without expiry.
+    #[must_use]
+    pub const fn new(plan: Plan) -> Self {
+        Self {
+            plan,
+            policy: Policy::Keep,
+            is_encrypted: false,
+            cache_bytes: 256 << 20,
+            transfer_bytes: 256 << 20,
+            page_sizes: PageSizes::USUAL,
+            resumes: Vec::new(),
+        }
+    }
+}
+
+/// A message for the core of a group, for one of the three methods by which it polls.
+pub enum Answer {
+    /// The result of [`Uploader::offer`].
+    Uploaded(UploadResult),
+    /// The result of [`Uploader::find`].
+    Found(LookupResult),
+    /// A message that follows [`Uploader::order`]. A survey's message may have a receipt too.
+    Event(Event),
+}
+
+/// The kinds of work that the store can refuse independently, the most basic one first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Work {
+    Survey,
+    Segment,
+    State,
+}
+
+/// The uploader's knowledge of one group.
+#[derive(Default)]
+struct Group {
+    has_backup: bool,
+    /// The Unix time in seconds at which retention and chores are due, or the maximum while
+    /// retention runs.
+    chores_at: u64,
+    /// The chapters that a failed upload of a state has stored.
+    stored_chapters: BTreeMap<u64, File>,
+}
+
+/// One node's work with its object store. It never blocks, and reads no clock.
+pub struct Uploader<S> {
+    scheduler: Scheduler<Side<S>>,
+    runner: Runner<Side<S>>,
+    files: Files,
+    policy: Policy,
+    page_sizes: PageSizes,
+    chores_every: u64,
+    is_claimed: Rc<Cell<bool>>,
+    surveys: Queue,
+    states: Queue,
+    retentions: Queue,
+    groups: BTreeMap<u64, Group>,
+    /// The uploads and lookups that wait for room in the scheduler. The cores limit their number.
+    uploads: VecDeque<SegmentUpload>,
+    questions: VecDeque<Question>,
+    /// The group and the core's token of each lookup, by the scheduler's token.
+    lookups: BTreeMap<u64, (u64, u64)>,
+    last_lookup: u64,
+    answers: VecDeque<(u64, Answer)>,
+    /// The Unix time in seconds and the cause of each refusal that no success has followed.
+    refusals: BTreeMap<(u64, Work), (u64, String)>,
+    trouble: Option<String>,
+    /// The scheduler's last error.
+    last_error: String,
+    failed: u64,
+    retentions_failed: u64,
+    /// The Unix time in seconds of the last turn.
+    second: u64,
+    /// True if there is work that the last turn did not see.
+    is_ready: bool,
+}
+
+impl<S: ObjectStore> Uploader<S> {
+    /// Creates the uploader of this store. It sends no request before it is given work.
+    #[must_use]
+    pub fn new(objects: S, settings: Settings) -> Self {
+        let [for_segments, for_procedures] = Side::pair(objects);
+        let tier = Tier::new(for_segments, settings.is_encrypted, settings.transfer_bytes);
+        let offloads = Offloads::new(tier, settings.policy).with_resumes(settings.resumes);
+        Self {
+            chores_every: settings.plan.every,
+            scheduler: Scheduler::new(offloads, settings.cache_bytes, settings.plan),
+            runner: Runner::new(for_procedures, settings.is_encrypted),
+            files: Files::default(),
+            policy: settings.policy,
+            page_sizes: settings.page_sizes,
+            is_claimed: Rc::default(),
+            surveys: Queue::new(8),
+            states: Queue::new(2),
+            retentions: Queue::new(1),
+            groups: BTreeMap::new(),
+            uploads: VecDeque::new(),
+            questions: VecDeque::new(),
+            lookups: BTreeMap::new(),
+            last_lookup: 0,
+            answers: VecDeque::new(),
+            refusals: BTreeMap::new(),
+            trouble: None,
+            last_error: String::new(),
+            failed: 0,
+            retentions_failed: 0,
+            second: 0,
+            is_ready: false,
+        }
+    }
+
+    /// Starts to upload a sealed segment, unless the node's disk has damaged it.
+    pub fn offer(&mut self, upload: Upload) {
+        let Upload {
+            group,
+            first,
+            last,
+            contents: file,
+        } = upload;
+        self.is_ready = true;
+        if let Err(damage) = SegmentReader::open((*file).as_ref()).and_then(|it| it.verify_stored())
+        {
+            let cause = format!(
+                "the sealed segment of group {group} from entry {first} on is damaged and is not stored: {damage}"
+            );
+            self.fail(group, Work::Segment, cause);
+            let (receipt, damaged) = (None, Event::Damaged(first));
+            let answers = [
+                Answer::Event(damaged),
+                Answer::Uploaded(UploadResult { group, receipt }),
+            ];
+            self.answers.extend(answers.map(|answer| (group, answer)));
+            return;
+        }
+        self.uploads.push_back(SegmentUpload {
+            token: group,
+            group,
+            first,
+            last,
+            file,
+        });
+    }
+
+    /// Lets the manifest of this group have pages.
+    pub fn allow_pages(&mut self, group: u64) {
+        let tier = self.scheduler.offloads().tier();
+        tier.allow_pages(group, self.page_sizes);
+    }
+
+    /// Starts to look for the stored segment that holds an entry. The result repeats `token`.
+    pub fn find(&mut self, token: u64, group: u64, index: u64) {
+        (self.last_lookup, self.is_ready) = (self.last_lookup + 1, true);
+        self.lookups.insert(self.last_lookup, (group, token));
+        self.questions.push_back(Question {
+            token: self.last_lookup,
+            group,
+            index,
+        });
+    }
+
+    /// Advances all work. `now` is the monotonic time and `wall` the Unix time, both in nanoseconds.
+    /// Segments are processed up to `budget` bytes, and `dice` returns random numbers.
+    pub fn turn(&mut self, now: u64, wall: u64, budget: usize, dice: &mut dyn FnMut() -> u64) {
+        (self.second, self.is_ready) = (wall / 1_000_000_000, false);
+        while let Some(upload) = self.uploads.pop_front() {
+            if let Err(upload) = self.scheduler.offer(upload) {
+                self.uploads.push_front(upload);
+                break;
+            }
+        }
+        while (self.questions.front()).is_some_and(|question| self.scheduler.ask(*question).is_ok())
+        {
+            self.questions.pop_front();
+        }
+        self.scheduler.turn(now, self.second, budget, dice);
+        if let Some(error) = self.scheduler.offloads().tier().next_trouble() {
+            self.last_error.clone_from(&error);
+            self.trouble = Some(error);
+        }
+        while let Some((group, result)) = self.scheduler.next_ended() {
+            self.uploaded(group, &result);
+        }
+        while let Some((token, answer)) = self.scheduler.next_answered() {
+            self.found(token, answer);
+        }
+        self.run_procedures(now, wall);
+        let second = self.second;
+        self.refusals
+            .retain(|_, (at, _)| second < *at + REFUSED_FOR);
+    }
+
+    fn uploaded(&mut self, group: u64, result: &Result<cold::offload::Receipt, JobError>) {
+        self.refusals.remove(&(group, Work::Segment));
+        match result {
+            // Somebody else has stored entries, and the leader's next survey shows whose they are.
+            Ok(_)
+            | Err(JobError::Manifest {
+                error: ManifestError::Overlap { .. },
+                ..
+            }) => {}
+            Err(error) => self.refuse(group, Work::Segment, error.to_string()),
+        }
+        let receipt = result.as_ref().ok().map(survey::receipt);
+        let result = UploadResult { group, receipt };
+        self.answers.push_back((group, Answer::Uploaded(result)));
+    }
+
+    fn found(&mut self, token: u64, answer: Result<lookup::Answer, JobError>) {
+        let found = match answer {
+            Ok(lookup::Answer::Here(_, file)) => LookupOutcome::File(file),
+            Ok(lookup::Answer::Nowhere(next)) => LookupOutcome::Nowhere(next),
+            Err(error) => {
+                self.trouble = Some(format!("an old entry cannot be read: {error}"));
+                LookupOutcome::Failed
+            }
+        };
+        if let Some((group, token)) = self.lookups.remove(&token) {
+            let result = LookupResult { token, found };
+            self.answers.push_back((group, Answer::Found(result)));
+        }
+    }
+
+    fn refuse(&mut self, group: u64, work: Work, cause: String) {
+        self.refusals.insert((group, work), (self.second, cause));
+    }
+
+    /// Records a failure that the scheduler knows nothing about.
+    fn fail(&mut self, group: u64, work: Work, cause: String) {
+        self.failed += 1;
+        self.trouble = Some(cause.clone());
+        self.refuse(group, work, cause);
+    }
+
+    /// Returns the next answer, together with the group whose core must get it.
+    pub fn next_answer(&mut self) -> Option<(u64, Answer)> {
+        self.answers.pop_front()
+    }
+
+    /// Returns the monotonic time of the next turn, unless the store answers earlier. It is `None`
+    /// while there is no work.
+    pub fn wake_at(&mut self, now: u64) -> Option<u64> {
+        let tier = self.scheduler.offloads().tier();
+        if self.is_ready || tier.is_ready() || tier.store().has_answers() {
+            return Some(now);
+        }
+        let queues = [&self.surveys, &self.states, &self.retentions];
+        let is_idle = self.scheduler.is_idle()
+            && queues.into_iter().all(Queue::is_empty)
+            && self.uploads.is_empty()
+            && self.questions.is_empty();
+        (!is_idle).then_some(now + PATIENCE_NS)
+    }
+
+    /// Returns the text of the latest error, if there was one since the last call.
+    pub const fn next_trouble(&mut self) -> Option<String> {
+        self.trouble.take()
+    }
+
+    /// Returns the reason why some group's data does not reach the store at present.
+    pub fn refusal(&mut self) -> Option<&str> {
+        let is_stuck = self.scheduler.offloads().tier().is_stuck();
+        let refusal = self.refusals.values().next().map(|(_, cause)| cause);
+        refusal
+            .or(is_stuck.then_some(&self.last_error))
+            .map(String::as_str)
+    }
+
+    /// Returns the unfinished multipart uploads if they changed since the last call.
+    pub fn changed_resumes(&mut self) -> Option<&BTreeMap<Segment, Resume>> {
+        self.scheduler.offloads().changed_resumes()
+    }
+
+    /// Returns the object store.
+    pub fn objects(&mut self) -> RefMut<'_, S> {
+        self.runner.objects().objects()
+    }
+
+    /// Returns the counters since the uploader was created.
+    pub fn counts(&mut self) -> StoreCounts {
+        let (counts, procedures) = (self.scheduler.counts(), self.runner.objects());
+        let (tier, chores) = (&counts.tier, &counts.chores);
+        StoreCounts {
+            requests: tier.tasks + procedures.tasks,
+            repeated: tier.repeated,
+            failed: tier.failed + self.failed,
+            uploaded_bytes: tier.uploaded_bytes + procedures.created_bytes,
+            downloaded_bytes: tier.downloaded_bytes,
+            cache_hits: counts.reader.hits,
+            cache_misses: counts.reader.misses,
+            cache_bytes: counts.cached_bytes,
+            guessed_bytes: counts.guessed.fetched,
+            guessed_used_bytes: counts.guessed.used,
+            guessed_wasted_bytes: counts.guessed.wasted,
+            chores: chores.done,
+            chores_failed: chores.failed + self.retentions_failed,
+            expired_segments: chores.expired,
+            joined_segments: chores.joined,
+            swept_objects: chores.swept.deleted,
+            locked_objects: chores.swept.locked,
+            uploads_given_up: counts.uploads_given_up,
+        }
+    }
+}

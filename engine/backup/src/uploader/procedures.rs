@@ -1,0 +1,233 @@
+//! The uploader's procedures, which survey a group, store its state and apply its retention.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::Rc;
+use std::task::{Context, Poll};
+
+use cold::manifest::Manifest;
+use cold::store::ObjectStore;
+use shard::history::orders::{Event, Order, StoredLog};
+
+use super::survey::{explain, survey};
+use super::{Answer, Uploader, Work};
+use crate::catalog::newest_moment;
+use crate::error::ObjectError;
+use crate::ownership::{ClaimError, claim};
+use crate::retention::thin_group;
+use crate::runner::Procedure;
+use crate::uploads::{StateUpload, UploadError, store_state};
+
+/// The number of attempts of a survey's request, after which the store is reported as refusing.
+const SURVEY_ATTEMPTS: u32 = 5;
+
+/// The result of a procedure.
+pub(super) enum Done {
+    /// A survey for the leader of this term has ended.
+    Survey(u64, Result<(StoredLog, Manifest), ClaimError>),
+    State(StateUpload, Result<(), UploadError>),
+    /// Retention has found the highest index that may expire, which is `None` without a backup.
+    Retention(Result<Option<u64>, ObjectError>),
+}
+
+/// A queue of procedures, each with its group, of which only the first ones run.
+pub(super) struct Queue {
+    procedures: VecDeque<(u64, Procedure<'static, Done>)>,
+    at_once: usize,
+}
+
+impl Queue {
+    pub(super) const fn new(at_once: usize) -> Self {
+        let procedures = VecDeque::new();
+        Self {
+            procedures,
+            at_once,
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.procedures.is_empty()
+    }
+
+    fn push(&mut self, group: u64, procedure: impl Future<Output = Done> + 'static) {
+        self.procedures.push_back((group, Box::pin(procedure)));
+    }
+
+    fn remove(&mut self, group: u64) {
+        self.procedures.retain(|(of, _)| *of != group);
+    }
+
+    fn poll(&mut self, context: &mut Context<'_>, done: &mut Vec<(u64, Done)>) {
+        let mut nth = 0;
+        while nth < self.at_once
+            && let Some((group, procedure)) = self.procedures.get_mut(nth)
+        {
+            if let Poll::Ready(result) = procedure.as_mut().poll(context) {
+                done.push((*group, result));
+                self.procedures.remove(nth);
+            } else {
+                nth += 1;
+            }
+        }
+    }
+}
+
+impl<S: ObjectStore> Uploader<S> {
+    /// Carries out an order of a group's leader.
+    pub fn order(&mut self, group: u64, order: Order) {
+        self.is_ready = true;
+        match order {
+            Order::Survey { cluster, term } => self.begin_survey(group, cluster as u64, term),
+            Order::Accept(last) => {
+                self.scheduler.offloads().trust_upto(group, last);
+                self.refusals.remove(&(group, Work::Survey));
+            }
+            Order::Refuse(mismatch) => self.fail(group, Work::Survey, explain(group, mismatch)),
+            Order::KeepForBackup => self.keep_for_backup(group),
+            Order::StoreState {
+                cluster,
+                manifest,
+                time,
+            } => self.begin_state(StateUpload::new(cluster as u64, *manifest, time)),
+            Order::AbandonState => self.states.remove(group),
+            Order::Piece(token, bytes) => self.files.answer(token, bytes),
+            _ => {}
+        }
+    }
+
+    fn begin_survey(&mut self, group: u64, cluster: u64, term: u64) {
+        let store = self.runner.store().with_attempts(SURVEY_ATTEMPTS);
+        let known = self.scheduler.offloads().known(group).cloned();
+        let known = known.unwrap_or_else(|| Manifest::empty(group));
+        let is_claimed = Rc::clone(&self.is_claimed);
+        let result = async move {
+            if !is_claimed.get() {
+                claim(&store, cluster).await?;
+                is_claimed.set(true);
+            }
+            Ok(survey(&store, known).await?)
+        };
+        (self.surveys).push(group, async move { Done::Survey(term, result.await) });
+    }
+
+    fn begin_state(&mut self, mut upload: StateUpload) {
+        let (store, files, policy) = (self.runner.store(), self.files.clone(), self.policy);
+        let group = upload.manifest.group;
+        let kept = self.groups.entry(group).or_default();
+        upload.stored_chapters = std::mem::take(&mut kept.stored_chapters);
+        self.states.remove(group);
+        self.states.push(group, async move {
+            let result = store_state(&store, &files, &mut upload, policy).await;
+            Done::State(upload, result)
+        });
+    }
+
+    /// Lets none of the group's log expire until retention has said how much may.
+    fn keep_for_backup(&mut self, group: u64) {
+        let kept = self.groups.entry(group).or_default();
+        if !std::mem::replace(&mut kept.has_backup, true) {
+            self.scheduler.limit_expiry(group, Some(0));
+        }
+    }
+
+    /// Runs a group's retention and then its chores, if they are due. The group's leader may call
+    /// this as often as it likes, but only after it has accepted the stored log. `second` is the
+    /// Unix time.
+    pub fn tend(&mut self, group: u64, second: u64) {
+        let kept = self.groups.entry(group).or_default();
+        if second < kept.chores_at {
+            return;
+        }
+        (kept.chores_at, self.is_ready) = (u64::MAX, true);
+        let (store, policy, has_marks) = (self.runner.store(), self.policy, kept.has_backup);
+        let result = async move {
+            // After a restart, only the store shows that there is a backup until a mark arrives.
+            match has_marks || newest_moment(&store, u64::MAX).await?.is_some() {
+                true => thin_group(&store, group, policy).await.map(Some),
+                false => Ok(None),
+            }
+        };
+        (self.retentions).push(group, async move { Done::Retention(result.await) });
+    }
+
+    /// Polls the procedures, and handles the results of those that end.
+    pub(super) fn run_procedures(&mut self, now: u64, wall: u64) {
+        let mut done = Vec::new();
+        let mut queues = [&mut self.surveys, &mut self.states, &mut self.retentions];
+        let all = poll_fn(|context| {
+            (queues.iter_mut()).for_each(|queue| queue.poll(context, &mut done));
+            Poll::Ready(())
+        });
+        // The future above is always ready, and its results are in `done`.
+        let _ = self.runner.poll(pin!(all), now, wall);
+        while let Some((token, (name, offset, bytes))) = self.files.next_request() {
+            let read = Event::Read {
+                token,
+                name,
+                offset,
+                bytes,
+            };
+            self.answers.push_back((name.group, Answer::Event(read)));
+        }
+        for (group, done) in done {
+            match done {
+                Done::Survey(term, result) => self.surveyed(group, term, result),
+                Done::State(upload, result) => self.state_ended(upload, &result),
+                Done::Retention(result) => self.retention_ended(group, result),
+            }
+        }
+    }
+
+    fn surveyed(
+        &mut self,
+        group: u64,
+        term: u64,
+        result: Result<(StoredLog, Manifest), ClaimError>,
+    ) {
+        let log = match result {
+            Ok((log, manifest)) => {
+                self.scheduler.offloads().remember(manifest);
+                Some(log)
+            }
+            Err(error) => {
+                self.fail(group, Work::Survey, error.to_string());
+                None
+            }
+        };
+        let event = Event::Surveyed { term, log };
+        self.answers.push_back((group, Answer::Event(event)));
+    }
+
+    fn state_ended(&mut self, upload: StateUpload, result: &Result<(), UploadError>) {
+        let (group, index) = (upload.manifest.group, upload.manifest.last.index.0);
+        self.refusals.remove(&(group, Work::State));
+        if let Err(error) = result {
+            self.groups.entry(group).or_default().stored_chapters = upload.stored_chapters;
+            self.fail(
+                group,
+                Work::State,
+                format!("the state of group {group}: {error}"),
+            );
+        }
+        let is_stored = result.is_ok();
+        let event = Event::StateEnded { index, is_stored };
+        self.answers.push_back((group, Answer::Event(event)));
+    }
+
+    fn retention_ended(&mut self, group: u64, result: Result<Option<u64>, ObjectError>) {
+        let kept = self.groups.entry(group).or_default();
+        kept.chores_at = self.second.saturating_add(self.chores_every);
+        kept.has_backup |= matches!(result, Ok(Some(_)));
+        let upto = match result {
+            Ok(upto) => upto.or(kept.has_backup.then_some(0)),
+            Err(error) => {
+                self.trouble = Some(format!("the retention of group {group}: {error}"));
+                self.retentions_failed += 1;
+                Some(0)
+            }
+        };
+        self.scheduler.limit_expiry(group, upto);
+        self.scheduler.tend(group, self.second);
+    }
+}

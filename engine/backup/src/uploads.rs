@@ -1,0 +1,268 @@
+//! Stores a leader's snapshot and chapters as a state.
+//!
+//! - A chapter that the newest stored state has is not read again, unless the store has lost it.
+//! - Only a few blocks are in memory at a time.
+//! - Every file that is read must match the hash in the node's manifest.
+//! - The state's own object is stored last, after all its blocks are stored and locked.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use cold::offload::Policy;
+use ledger::limits::{EVENTS_MAX, LANES_MAX};
+use shard::group::manifest::{FileId, Manifest};
+use wal::archive::{FileKind, Name, PIECE_BYTES_MAX};
+use xxhash_rust::xxh3::Xxh3;
+
+use crate::error::ObjectError;
+use crate::name::{self, Owner, StateName};
+use crate::runner::{InOrder, Port, Store};
+use crate::state::{self, BLOCK_BYTES, Block, File, State, StoredState};
+
+/// The number of blocks that are uploaded concurrently.
+const BLOCKS_AT_ONCE: usize = 4;
+/// The number of concurrent reads of one block's pieces, and of concurrent requests for locks.
+const REQUESTS_AT_ONCE: usize = 8;
+/// The nanoseconds by which a ledger's newest timestamp can be ahead of the time that it reports.
+/// That is 64 full batches in the widest lane.
+const LEAD_NS_MAX: u64 = 64 * LANES_MAX * EVENTS_MAX as u64;
+const SECOND_NS: u64 = 1_000_000_000;
+const DAY_SECONDS: u64 = 86_400;
+
+/// A procedure's access to the leader's files. A request has a file, an offset and a length, and its
+/// answer is `None` if that piece cannot be read.
+pub type Files = Port<(Name, u64, usize), Option<Bytes>>;
+
+/// The reason why a state was not stored.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum UploadError {
+    /// A file on the leader's disk cannot be read, or does not match its hash.
+    #[error("the file {0} is damaged or cannot be read on this node")]
+    File(Name),
+    /// The store failed.
+    #[error(transparent)]
+    Object(#[from] ObjectError),
+}
+
+/// A state that is to be stored.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct StateUpload {
+    /// The cluster's number.
+    pub cluster: u64,
+    /// The list of the leader's files.
+    pub manifest: Manifest,
+    /// The time that the ledger reported at or after the snapshot.
+    pub time: u64,
+    /// The chapters that a failed attempt has stored, by number. The next attempt skips them.
+    pub stored_chapters: BTreeMap<u64, File>,
+}
+
+impl StateUpload {
+    /// Creates the first attempt to store a state.
+    #[must_use]
+    pub const fn new(cluster: u64, manifest: Manifest, time: u64) -> Self {
+        Self {
+            cluster,
+            manifest,
+            time,
+            stored_chapters: BTreeMap::new(),
+        }
+    }
+}
+
+/// Stores the blocks that the newest stored state lacks, and then the state. It does nothing if the
+/// store has a state at that index or a later one.
+///
+/// # Errors
+/// Fails if the store fails or a file is damaged. It can be repeated at any time.
+pub async fn store_state(
+    store: &Store,
+    files: &Files,
+    upload: &mut StateUpload,
+    policy: Policy,
+) -> Result<(), UploadError> {
+    let manifest = &upload.manifest;
+    let (group, index) = (manifest.group, manifest.last.index.0);
+    let newest = state::list(store, group).await?.pop();
+    if let Some(newest) = newest.filter(|newest| newest.index >= index) {
+        // The previous attempt may have failed at its last step.
+        return Ok(lock_state(store, newest, policy).await?);
+    }
+    let (mut shared, locked_until) = chapters_of(store, newest).await?;
+    let listed = store.list_all(&name::chapters_of(group)).await?;
+    let listed = BTreeMap::from_iter(listed.into_iter().map(|one| (one.name, one.bytes)));
+    let is_usable = |number: &u64, file: &mut File| {
+        let is_listed = |block: &Block| {
+            let bytes = listed.get(&block.object(group, Owner::Chapter(*number)));
+            bytes.is_some_and(|bytes| *bytes > block.stored_bytes.into())
+        };
+        let own = manifest.chapters.get(*number as usize);
+        own.is_some_and(|own| (own.length, own.hash) == (file.bytes, file.hash))
+            && file.blocks.iter().all(is_listed)
+    };
+    shared.retain(is_usable);
+    let new = &mut upload.stored_chapters;
+    new.retain(|number, file| !shared.contains_key(number) && is_usable(number, file));
+    let lacks = |(name, _): &(Name, FileId)| {
+        name.kind != FileKind::Chapter
+            || !(shared.contains_key(&name.number) || new.contains_key(&name.number))
+    };
+    let lacking = Vec::from_iter(manifest.files().filter(lacks));
+    let mut state = State {
+        cluster: upload.cluster,
+        group,
+        index,
+        term: manifest.last.term.0,
+        time: upload.time.saturating_add(LEAD_NS_MAX),
+        digest: manifest.digest,
+        ..State::default()
+    };
+    store_files(store, files, &lacking, |owner, file| match owner {
+        Owner::Chapter(number) => drop(new.insert(number, file)),
+        Owner::Snapshot(_) => state.snapshot = file,
+    })
+    .await?;
+    shared.extend(new.clone());
+    state.chapters = shared.into_values().collect();
+    if let Policy::Lock(period) = policy {
+        lock_blocks(store, &mut state, new, locked_until, period).await?;
+    }
+    state.put(store).await?;
+    Ok(lock_state(store, state.name(), policy).await?)
+}
+
+/// Returns the chapters of a stored state by number, and the end of their locks.
+async fn chapters_of(
+    store: &Store,
+    name: Option<StateName>,
+) -> Result<(BTreeMap<u64, File>, u64), ObjectError> {
+    let Some(name) = name else {
+        return Ok(Default::default());
+    };
+    let stored = match StoredState::get(store, name).await {
+        Err(error) if error.is_permanent() => return Ok(Default::default()),
+        stored => stored?,
+    };
+    let state = stored.archive();
+    let chapters = state.chapters.iter().map(|file| File {
+        bytes: file.bytes.to_native(),
+        hash: file.hash.to_native(),
+        blocks: file.rows().collect(),
+    });
+    let until = state.chapters_locked_until.to_native();
+    Ok(((0..).zip(chapters).collect(), until))
+}
+
+const fn owner_of(name: Name) -> Owner {
+    match name.kind {
+        FileKind::Chapter => Owner::Chapter(name.number),
+        _ => Owner::Snapshot(name.number),
+    }
+}
+
+/// Divides the bytes from `start` to `end` into parts of at most `most`, each as offset and length.
+fn parts(start: u64, end: u64, most: usize) -> impl Iterator<Item = (u64, usize)> {
+    let offsets = (start..end).step_by(most);
+    offsets.map(move |offset| (offset, (end - offset).min(most as u64) as usize))
+}
+
+/// Stores the blocks of these files, and passes each complete and verified file to `stored`.
+async fn store_files(
+    store: &Store,
+    files: &Files,
+    lacking: &[(Name, FileId)],
+    mut stored: impl FnMut(Owner, File),
+) -> Result<(), UploadError> {
+    let blocks = lacking.iter().flat_map(|&(name, id)| {
+        parts(0, id.length, BLOCK_BYTES).map(move |part| store_block(store, files, name, part))
+    });
+    let mut blocks = InOrder::new(blocks, BLOCKS_AT_ONCE);
+    for &(name, id) in lacking {
+        let (mut file, mut hasher) = (File::default(), Xxh3::new());
+        while file.bytes < id.length
+            && let Some(result) = blocks.next_result().await
+        {
+            let (block, bytes) = result?;
+            hasher.update(&bytes);
+            file.bytes += bytes.len() as u64;
+            file.blocks.push(block);
+        }
+        file.hash = hasher.digest128();
+        if file.hash != id.hash {
+            return Err(UploadError::File(name));
+        }
+        stored(owner_of(name), file);
+    }
+    Ok(())
+}
+
+async fn store_block(
+    store: &Store,
+    files: &Files,
+    name: Name,
+    (offset, length): (u64, usize),
+) -> Result<(Block, Vec<u8>), UploadError> {
+    let pieces = parts(offset, offset + length as u64, PIECE_BYTES_MAX);
+    let pieces = pieces.map(|(offset, length)| files.ask((name, offset, length)));
+    let mut pieces = InOrder::new(pieces, REQUESTS_AT_ONCE);
+    let mut bytes = Vec::with_capacity(length);
+    while let Some(piece) = pieces.next_result().await {
+        bytes.extend_from_slice(&piece.ok_or(UploadError::File(name))?);
+    }
+    if bytes.len() != length {
+        return Err(UploadError::File(name));
+    }
+    let block = Block::put(store, name.group, owner_of(name), &bytes).await?;
+    Ok((block, bytes))
+}
+
+/// Returns the Unix time in seconds until which a new state is locked. A state is the base of the
+/// times that follow it, so its lock outlasts the period. Retention extends it if need be.
+fn lock_end(store: &Store, period: u64) -> u64 {
+    let margin = period.div_ceil(2).min(DAY_SECONDS);
+    (store.wall() / SECOND_NS + margin).saturating_add(period)
+}
+
+async fn lock_state(store: &Store, name: StateName, policy: Policy) -> Result<(), ObjectError> {
+    match policy {
+        Policy::Lock(period) => store.lock(&name.object(), lock_end(store, period)).await,
+        Policy::Keep | Policy::Expire(_) => Ok(()),
+    }
+}
+
+/// Locks the blocks of a state. The chapters that are not `new` are locked until `chapters_until`
+/// already. Chapters get twice the period, so that most states need to lock only their new ones.
+async fn lock_blocks(
+    store: &Store,
+    state: &mut State,
+    new: &BTreeMap<u64, File>,
+    chapters_until: u64,
+    period: u64,
+) -> Result<(), ObjectError> {
+    let until = lock_end(store, period);
+    let locks_all = chapters_until < until;
+    state.chapters_locked_until = match locks_all {
+        true => (store.wall() / SECOND_NS).saturating_add(period.saturating_mul(2)),
+        false => chapters_until,
+    };
+    let state = &*state;
+    let chapters = (0..).zip(&state.chapters);
+    let chapters = chapters.filter(|(number, _)| locks_all || new.contains_key(number));
+    let files = chapters
+        .map(|(number, file)| (Owner::Chapter(number), file, state.chapters_locked_until))
+        .chain([(Owner::Snapshot(state.index), &state.snapshot, until)]);
+    let locks = files.flat_map(|(owner, file, until)| {
+        let names = file
+            .blocks
+            .iter()
+            .map(move |block| block.object(state.group, owner));
+        names.map(move |name| async move { store.lock(&name, until).await })
+    });
+    let mut locks = InOrder::new(locks, REQUESTS_AT_ONCE);
+    while let Some(locked) = locks.next_result().await {
+        locked?;
+    }
+    Ok(())
+}
