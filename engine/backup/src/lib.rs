@@ -15,6 +15,7 @@ pub mod cut;
 
 pub mod error;
 
+pub mod founding;
 pub mod fuzz;
 
 pub mod maker;
@@ -28,9 +29,12 @@ pub mod name;
 pub mod object;
 
 pub mod ownership;
+pub mod replay;
 pub mod retention;
 
 pub mod runner;
+
+pub mod standby;
 
 pub mod state;
 

@@ -11,6 +11,8 @@ mod maker;
 
 mod objects;
 
+mod replay;
+
 mod retention;
 
 mod uploader;

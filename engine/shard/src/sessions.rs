@@ -167,6 +167,12 @@ impl<M: StateMachine> Sessions<M> {
         &self.inner
     }
 
+    /// Forgets all sessions. Only the state from which a new cluster starts may do so, because a
+    /// client of the same cluster could then have a request executed twice.
+    pub fn forget_all(&mut self) {
+        self.table.clear();
+    }
+
     /// Returns the number of sessions that the group remembers.
     #[must_use]
     pub fn len(&self) -> usize {

@@ -146,7 +146,10 @@ fn read_manifest(archive: &mut dyn Archive, name: Name) -> Result<Manifest, Faul
 }
 
 /// Verifies the snapshot of this manifest, and loads it and its chapters into the state machine.
-pub(crate) fn restore_one<M: StateMachine>(
+///
+/// # Errors
+/// Names the first file that is missing or damaged.
+pub fn restore_one<M: StateMachine>(
     archive: &mut dyn Archive,
     manifest: &Manifest,
     machine: &mut M,

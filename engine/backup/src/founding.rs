@@ -1,0 +1,83 @@
+//! Writes the log with which a core of a restored cluster starts.
+//!
+//! The log has no entries. Each group's hard state names the restored snapshot as its base, so a
+//! node that loses this snapshot knows that it has lost data, and does not pass for an empty founder.
+//! The marks beside the log are those of a newly formatted node, which asks its peers at its first
+//! start whether they remember an earlier disk.
+
+use raft::config::Damage;
+use raft::effects::HardState;
+use shard::group::hard_state::{Base, HardStateRecord};
+use shard::group::manifest::Manifest;
+use wal::{Device, DeviceError, Failure, Kind, Options, Record, Wal, WalError};
+
+/// Creates the log on an empty device, for the groups with these manifests. Blocks until the log is
+/// durable. `now_ns` is the time of the log's creation.
+///
+/// # Errors
+/// Fails if the device fails or is full.
+pub fn found<'a, D: Device>(
+    device: D,
+    options: Options,
+    mut now_ns: u64,
+    manifests: impl IntoIterator<Item = &'a Manifest>,
+) -> Result<(), WalError> {
+    let (mut wal, _) = Wal::open(device, options, now_ns, &mut |_| {})?;
+    for manifest in manifests {
+        let head = hard_state(manifest);
+        let record = Record {
+            group: manifest.group,
+            index: 0,
+            term: 0,
+            kind: Kind::Meta,
+            head: &head,
+            payload: &[],
+            payload_crc: 0,
+        };
+        if wal.append(&record).is_err() {
+            flush(&mut wal, &mut now_ns)?;
+            wal.append(&record).map_err(|_| DeviceError::Full)?;
+        }
+    }
+    flush(&mut wal, &mut now_ns)?;
+    // Without the marker, a start would take damage in the last block for a torn write.
+    wal.write_end_marker();
+    flush(&mut wal, &mut now_ns)?;
+    wal.settle_marks();
+    Ok(())
+}
+
+fn hard_state(manifest: &Manifest) -> Vec<u8> {
+    let (last, mut head) = (manifest.last, Vec::new());
+    let record = HardStateRecord {
+        state: HardState {
+            term: last.term,
+            vote: None,
+        },
+        commit: last.index,
+        damage: Damage::None,
+        base: Some(Base {
+            last,
+            digest: manifest.encode().1,
+            is_fetched: false,
+        }),
+    };
+    record.encode(&mut head);
+    head
+}
+
+fn flush<D: Device>(wal: &mut Wal<D>, now_ns: &mut u64) -> Result<(), DeviceError> {
+    while !wal.idle() {
+        wal.submit(*now_ns);
+        wal.wait();
+        // A real device ignores this time, but a simulated one needs it to make progress.
+        *now_ns += 1_000;
+        let progress = wal.poll(*now_ns);
+        match progress.failed {
+            Some(Failure::Write(error)) => return Err(error),
+            None if !progress.storage_full => {}
+            _ => return Err(DeviceError::Full),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,443 @@
+//! Rebuilds a group's state at a time from the backup, as the files from which a new cluster starts.
+//!
+//! ```text
+//! base fetched -> log applied up to the cut -> time closed, sessions forgotten -> files written
+//! ```
+//!
+//! - The result depends only on the backup and the time, and not on the base, on the node, or on
+//!   the steps in which a standby reached that time. So all nodes of the new cluster are equal.
+//! - The new cluster's log begins afresh: its state is [`FIRST_ENTRY`]. It inherits neither the
+//!   terms nor the members of the old cluster.
+//! - A chapter is written as soon as it is due, so memory does not grow with the log.
+//! - Chapters and snapshots that an interrupted run has left in the archive are not fetched again.
+
+mod files;
+mod loading;
+
+use cold::name::Segment;
+use ledger::instruction::operation::CLOSE_TIME;
+use ledger::ledger::Ledger;
+use raft::ids::{EntryId, Index, Term};
+use raft::levels::BACKUP_LEVEL;
+use raft::membership::Membership;
+use raft::state_machine::{Command, StateMachine};
+use sealed::{OwnedEntry, SegmentReader};
+use shard::group::entry::{Entry, EntryHead, EntryKind};
+use shard::group::fault::Fault;
+use shard::group::manifest::{FileId, Manifest};
+use shard::sessions::Sessions;
+use shard::turn::apply::raise;
+use wal::archive::{Archive, ArchiveError};
+
+pub use self::files::{Files, remove_all_but};
+use crate::catalog::{GroupRoute, Route};
+use crate::cut;
+use crate::error::ObjectError;
+use crate::mutants::{Mutant, is_planted};
+use crate::runner::{InOrder, Store};
+
+/// The entry that a restored group's snapshot replaces.
+pub const FIRST_ENTRY: EntryId = EntryId {
+    index: Index(1),
+    term: Term(1),
+};
+
+/// The number of segments that are downloaded while an earlier one is applied.
+const SEGMENTS_AT_ONCE: usize = 8;
+
+/// The state machine of a group whose backup can be replayed.
+pub trait Machine: StateMachine {
+    /// Returns the group's ledger with its sessions.
+    fn sessions(&self) -> &Sessions<Ledger>;
+
+    /// Forgets all clients.
+    fn forget_sessions(&mut self);
+}
+
+impl Machine for Sessions<Ledger> {
+    fn sessions(&self) -> &Self {
+        self
+    }
+
+    fn forget_sessions(&mut self) {
+        self.forget_all();
+    }
+}
+
+/// The reason why a group could not be rebuilt.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ReplayError {
+    /// An object of the route cannot be read.
+    #[error(transparent)]
+    Object(#[from] ObjectError),
+    /// The local disk failed or is full.
+    #[error(transparent)]
+    Disk(#[from] ArchiveError),
+    /// A local file cannot be loaded. The replay has forgotten it, and continues with a new route.
+    #[error(transparent)]
+    File(Fault),
+    /// The route's segments lack an entry.
+    #[error("the backup of group {group} lacks entry {index}")]
+    Gap {
+        /// The group whose log is incomplete.
+        group: u64,
+        /// The index of the first entry that is missing.
+        index: u64,
+    },
+    /// The replay did not arrive at the state that the cluster had.
+    #[error(
+        "before entry {index}, group {group} has the digest {found:032x}, but the cluster had {expected:032x}"
+    )]
+    Diverged {
+        /// The group that differs.
+        group: u64,
+        /// The index of the moment's mark.
+        index: u64,
+        /// The digest of the replayed ledger.
+        found: u128,
+        /// The digest in the moment.
+        expected: u128,
+    },
+}
+
+/// A group whose files for the new cluster are durable.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RestoredGroup {
+    /// The manifest of the group's first state.
+    pub manifest: Manifest,
+    /// The index of the last entry of the old cluster that the state includes.
+    pub cut: u64,
+    /// The ledger's digest after that entry.
+    pub digest_at_cut: u128,
+}
+
+/// Restores the groups that `is_own` selects into one archive. `machine` creates the empty state
+/// machine of a group.
+///
+/// # Errors
+/// Fails if an object of the route or the archive cannot be used.
+pub async fn replay<M: Machine>(
+    store: &Store,
+    route: &Route,
+    archive: &mut dyn Archive,
+    is_own: impl Fn(u64) -> bool,
+    machine: impl Fn(u64) -> M,
+    members: &Membership,
+) -> Result<Vec<RestoredGroup>, ReplayError> {
+    let (mut files, mut restored) = (Files::new(store, archive, &|_| {}), Vec::new());
+    let groups = route.groups.len() as u64;
+    for (group, part) in (0..).zip(&route.groups).filter(|(group, _)| is_own(*group)) {
+        let mut replay = Replay::new(group, groups);
+        (replay.advance(&mut files, &machine, part, route.time)).await?;
+        restored.push(replay.finish(&mut files, &machine, members).await?);
+    }
+    let manifests = Vec::from_iter(restored.iter().map(|one| one.manifest.clone()));
+    remove_all_but(files.archive, &manifests)?;
+    Ok(restored)
+}
+
+/// One group on its way through the backup.
+pub struct Replay<M> {
+    group: u64,
+    groups: u64,
+    /// The state, which is `None` until it is needed.
+    machine: Option<M>,
+    /// The highest level that was passed to `machine`.
+    level: u8,
+    /// The index of the last entry of the old cluster that the state includes.
+    applied: u64,
+    /// The time whose cut includes all entries up to `applied`.
+    time: u64,
+    /// The chapters that the archive is known to have.
+    chapters: Vec<FileId>,
+    /// The newest state that is in the archive.
+    saved: Option<Manifest>,
+}
+
+impl<M: Machine> Replay<M> {
+    /// Begins with the empty state of one of `groups` groups.
+    #[must_use]
+    pub const fn new(group: u64, groups: u64) -> Self {
+        Self {
+            group,
+            groups,
+            machine: None,
+            level: 0,
+            applied: 0,
+            time: 0,
+            chapters: Vec::new(),
+            saved: None,
+        }
+    }
+
+    /// Continues from a [checkpoint](Self::checkpoint) that was taken at `time`.
+    #[must_use]
+    pub fn resume(checkpoint: Manifest, groups: u64, time: u64) -> Self {
+        let empty = Self::new(checkpoint.group, groups);
+        Self {
+            applied: loading::applied_in(&checkpoint),
+            time,
+            chapters: checkpoint.chapters.clone(),
+            saved: Some(checkpoint),
+            ..empty
+        }
+    }
+
+    /// Returns the group's number.
+    #[must_use]
+    pub const fn group(&self) -> u64 {
+        self.group
+    }
+
+    /// Returns the index of the last entry of the old cluster that the state includes.
+    #[must_use]
+    pub const fn applied(&self) -> u64 {
+        self.applied
+    }
+
+    /// Returns true if the route's log leads from the current state to `time`.
+    fn can_continue(&self, route: &GroupRoute, time: u64) -> bool {
+        let base = route.base.map_or(0, |base| base.index);
+        self.time <= time && (base..=route.mark.index).contains(&self.applied)
+    }
+
+    /// Returns the bytes of which [`Self::advance`] will report the progress at most.
+    ///
+    /// # Errors
+    /// Fails if the route's base cannot be read.
+    pub async fn bytes_ahead(
+        &self,
+        store: &Store,
+        route: &GroupRoute,
+        time: u64,
+    ) -> Result<u64, ObjectError> {
+        let (applied, bytes) = match route.base {
+            _ if self.can_continue(route, time) => (self.applied, 0),
+            None => (0, 0),
+            Some(name) => (name.index, loading::bytes(store, name).await?),
+        };
+        Ok(bytes + after(route, applied).map(|one| one.bytes).sum::<u64>())
+    }
+
+    /// Brings the group to its cut at `time`, which may also be earlier than that of the last call.
+    /// After an error it can be called again with another route.
+    ///
+    /// # Errors
+    /// Fails if an object of the route or the archive cannot be used.
+    pub async fn advance(
+        &mut self,
+        files: &mut Files<'_>,
+        machine: &impl Fn(u64) -> M,
+        route: &GroupRoute,
+        time: u64,
+    ) -> Result<(), ReplayError> {
+        if !self.can_continue(route, time) {
+            self.load_base(files, machine, route.base).await?;
+        }
+        self.load_saved(files, machine)?;
+        self.time = time;
+        let store = files.store;
+        let download = |segment: Segment| async move { (segment, store.segment(segment).await) };
+        let mut downloads =
+            InOrder::new(after(route, self.applied).map(download), SEGMENTS_AT_ONCE);
+        while let Some((segment, file)) = downloads.next_result().await {
+            // The pause lets the runner start the next download.
+            store.pause(0).await;
+            let is_cut = self.apply_segment(files, (segment, file?), route).await?;
+            files.report(segment.bytes);
+            if is_cut {
+                return Ok(());
+            }
+        }
+        (self.applied == route.mark.index)
+            .then_some(())
+            .ok_or_else(|| self.gap())
+    }
+
+    const fn gap(&self) -> ReplayError {
+        let (group, index) = (self.group, self.applied + 1);
+        ReplayError::Gap { group, index }
+    }
+
+    const fn loaded(&mut self) -> &mut M {
+        self.machine.as_mut().expect("the state was loaded")
+    }
+
+    /// Applies the entries of a segment, and returns true if the cut lies among them.
+    async fn apply_segment(
+        &mut self,
+        files: &mut Files<'_>,
+        (segment, file): (Segment, Vec<u8>),
+        route: &GroupRoute,
+    ) -> Result<bool, ReplayError> {
+        let damaged = |cause: String| ObjectError::damaged(&segment.object(), cause);
+        let reader = SegmentReader::open(file).map_err(|damage| damaged(damage.to_string()))?;
+        let (mut room, mut reply) = (Vec::new(), Vec::new());
+        for entry in reader.entries(self.applied + 1) {
+            let entry = entry.map_err(|damage| damaged(damage.to_string()))?;
+            if entry.index != self.applied + 1 {
+                return Err(self.gap());
+            }
+            let entry = parse(entry).map_err(damaged)?;
+            let is_mark = entry.index.0 == route.mark.index;
+            if is_mark {
+                self.check_digest(route)?;
+            }
+            if !self.apply(&entry, &mut room, &mut reply) {
+                return Ok(true);
+            }
+            self.write_chapters(files).await?;
+            if is_mark {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn check_digest(&mut self, route: &GroupRoute) -> Result<(), ReplayError> {
+        let (found, expected) = (self.loaded().sessions().inner().digest(), route.mark.digest);
+        (found == expected)
+            .then_some(())
+            .ok_or(ReplayError::Diverged {
+                group: self.group,
+                index: route.mark.index,
+                found,
+                expected,
+            })
+    }
+
+    /// Applies an entry as a shard does. Returns false, and changes nothing, if it is after the cut.
+    fn apply(&mut self, entry: &Entry, room: &mut Vec<u8>, reply: &mut Vec<u8>) -> bool {
+        let machine = self.machine.as_mut().expect("the state was loaded");
+        let command = (entry.head.kind() == EntryKind::Command).then(|| Command {
+            index: entry.index,
+            time: entry.head.time.get(),
+            operation: entry.head.operation,
+            payload: entry.plain(room),
+        });
+        let begins_at = |command: Command<'_>| match is_planted(Mutant::CutByEntryClock) {
+            true => command.time,
+            false => cut::first_timestamp(machine.sessions(), entry.head.asker(), command),
+        };
+        if command.map_or(0, begins_at) > self.time {
+            return false;
+        }
+        raise(machine, &mut self.level, entry.head.level);
+        if let Some(command) = command {
+            reply.clear();
+            machine.apply_for(entry.head.asker(), command, reply);
+        }
+        self.applied = entry.index.0;
+        true
+    }
+
+    async fn write_chapters(&mut self, files: &mut Files<'_>) -> Result<(), ReplayError> {
+        while let Some(number) = self.loaded().due_chapter() {
+            let group = self.group;
+            match files.write_chapter(self.loaded(), group, number).await {
+                Ok(file) => self.chapters.push(file),
+                Err(error) => {
+                    // The state machine is in the middle of that chapter, and cannot begin it again.
+                    *self = Self::new(group, self.groups);
+                    return Err(error);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Saves the state in the archive, unless it is there already. The caller keeps the returned
+    /// manifest, because a node must not find a manifest of the old cluster among its files.
+    ///
+    /// # Errors
+    /// Fails if the archive cannot be written.
+    pub async fn checkpoint(
+        &mut self,
+        files: &mut Files<'_>,
+        machine: &impl Fn(u64) -> M,
+    ) -> Result<Manifest, ReplayError> {
+        let is_current = |saved: &&Manifest| loading::applied_in(saved) == self.applied;
+        if let Some(saved) = self.saved.as_ref().filter(is_current) {
+            return Ok(saved.clone());
+        }
+        self.load_saved(files, machine)?;
+        let manifest = loading::manifest(self.group, self.applied);
+        let manifest = self.write_snapshot(files, manifest).await?;
+        Ok(self.saved.insert(manifest).clone())
+    }
+
+    /// Writes the snapshot that this manifest names, and completes the manifest.
+    async fn write_snapshot(
+        &mut self,
+        files: &mut Files<'_>,
+        manifest: Manifest,
+    ) -> Result<Manifest, ReplayError> {
+        self.write_chapters(files).await?;
+        let image = files.write_snapshot(self.loaded(), manifest.snapshot_name());
+        let image = image.await?;
+        Ok(Manifest {
+            image,
+            digest: self.loaded().digest(),
+            chapters: self.chapters.clone(),
+            ..manifest
+        })
+    }
+
+    /// Turns the state into the first one of a new cluster with these members, and writes its files.
+    ///
+    /// # Errors
+    /// Fails if the archive cannot be used.
+    pub async fn finish(
+        mut self,
+        files: &mut Files<'_>,
+        machine: &impl Fn(u64) -> M,
+        members: &Membership,
+    ) -> Result<RestoredGroup, ReplayError> {
+        self.load_saved(files, machine)?;
+        let (time, machine) = (self.time, self.loaded());
+        let digest_at_cut = machine.sessions().inner().digest();
+        // The cut may lie before the upgrade that turned the backup on. The new cluster needs one too.
+        machine.raise(BACKUP_LEVEL);
+        // Later transfers get timestamps after the cut, even if the new nodes' clocks are behind.
+        let close = Command {
+            index: FIRST_ENTRY.index,
+            time,
+            operation: CLOSE_TIME,
+            payload: &time.to_le_bytes(),
+        };
+        machine.apply(close, &mut Vec::new());
+        machine.forget_sessions();
+        let manifest = Manifest {
+            last: FIRST_ENTRY,
+            membership: members.clone(),
+            ..loading::manifest(self.group, 0)
+        };
+        let manifest = self.write_snapshot(files, manifest).await?;
+        files.write_manifest(&manifest).await?;
+        Ok(RestoredGroup {
+            manifest,
+            cut: self.applied,
+            digest_at_cut,
+        })
+    }
+}
+
+/// Returns the segments of a route that hold the entries from after `applied` to the mark.
+fn after(route: &GroupRoute, applied: u64) -> impl Iterator<Item = Segment> {
+    let is_needed = move |one: &Segment| applied < one.last.min(route.mark.index);
+    route.segments.iter().copied().filter(is_needed)
+}
+
+fn parse(entry: OwnedEntry) -> Result<Entry, String> {
+    let head = EntryHead::parse(&entry.head);
+    let head = head.and_then(|head| head.check(&entry.payload).map(|()| head));
+    Ok(Entry {
+        index: Index(entry.index),
+        term: Term(entry.term),
+        head: head.map_err(|error| error.to_string())?,
+        payload: entry.payload.into(),
+        payload_crc: entry.payload_crc,
+    })
+}

@@ -1,0 +1,196 @@
+//! Writes the files of a replay into a core's archive, one at a time, and waits until each is
+//! durable.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use raft::state_machine::{ChapterBytes, StateMachine};
+use shard::group::fault::Fault;
+use shard::group::manifest::{FileId, Manifest, chapter_name};
+use wal::archive::{
+    Archive, ArchiveError, Completion, Contents, FileKind, Name, PIECE_BYTES_MAX, Place,
+};
+use xxhash_rust::xxh3::Xxh3;
+
+use super::ReplayError;
+use crate::runner::Store;
+
+/// The nanoseconds between two polls of an archive that is at work.
+const POLL_NS: u64 = 200_000;
+
+/// The source and the destination of the replays of one core.
+pub struct Files<'a> {
+    pub(super) store: &'a Store,
+    pub(super) archive: &'a mut dyn Archive,
+    progress: &'a dyn Fn(u64),
+}
+
+/// A file that is being written.
+pub(super) struct Writer<'a, 'b> {
+    files: &'b mut Files<'a>,
+    name: Name,
+    hash: Xxh3,
+    length: u64,
+}
+
+struct Mapped(Contents);
+
+impl ChapterBytes for Mapped {
+    fn bytes(&self) -> &[u8] {
+        self.0.as_ref().as_ref()
+    }
+}
+
+/// Deletes the files that are not part of these states.
+///
+/// # Errors
+/// Fails if the archive cannot be listed, or a file cannot be removed.
+pub fn remove_all_but(archive: &mut dyn Archive, states: &[Manifest]) -> Result<(), ArchiveError> {
+    let files = states.iter().flat_map(Manifest::files);
+    let kept = files.map(|(name, _)| name);
+    let kept = BTreeSet::from_iter(kept.chain(states.iter().map(Manifest::name)));
+    let all = archive.list_now()?;
+    let mut others = all.iter().filter(|(name, _)| !kept.contains(name));
+    others.try_for_each(|(name, _)| archive.remove_now(*name))
+}
+
+impl<'a> Files<'a> {
+    /// Combines a store and an archive. `progress` is called with the bytes of each step.
+    pub fn new(store: &'a Store, archive: &'a mut dyn Archive, progress: &'a dyn Fn(u64)) -> Self {
+        Self {
+            store,
+            archive,
+            progress,
+        }
+    }
+
+    pub(super) fn report(&self, bytes: u64) {
+        (self.progress)(bytes);
+    }
+
+    pub(super) fn has(&mut self, name: Name, file: FileId) -> bool {
+        let contents = self.archive.open_now(name);
+        contents.is_ok_and(|contents| FileId::of(contents.as_ref().as_ref()) == file)
+    }
+
+    pub(super) fn begin(&mut self, name: Name) -> Writer<'a, '_> {
+        Writer {
+            files: self,
+            name,
+            hash: Xxh3::new(),
+            length: 0,
+        }
+    }
+
+    /// Writes the pieces that `next` appends, until it returns true.
+    async fn write(
+        &mut self,
+        name: Name,
+        mut next: impl FnMut(&mut Vec<u8>) -> bool,
+    ) -> Result<(Contents, FileId), ArchiveError> {
+        let (mut writer, mut piece, mut is_last) = (self.begin(name), Vec::new(), false);
+        while !is_last {
+            is_last = next(&mut piece);
+            if is_last || piece.len() >= PIECE_BYTES_MAX / 2 {
+                writer.append(&piece).await?;
+                piece.clear();
+            }
+        }
+        writer.end().await
+    }
+
+    /// Writes the chapter that is due, and attaches it.
+    pub(super) async fn write_chapter(
+        &mut self,
+        machine: &mut impl StateMachine,
+        group: u64,
+        number: u64,
+    ) -> Result<FileId, ReplayError> {
+        let name = chapter_name(group, number);
+        let next = |piece: &mut _| machine.next_chapter_piece(PIECE_BYTES_MAX / 2, piece);
+        let (contents, file) = self.write(name, next).await?;
+        let attached = machine.attach_chapter(number, Arc::new(Mapped(contents)));
+        let fault = |why| ReplayError::File(Fault { name, why });
+        attached.map_err(|error| fault(error.into()))?;
+        self.archive.judge(name, true);
+        Ok(file)
+    }
+
+    pub(super) async fn write_snapshot(
+        &mut self,
+        machine: &mut impl StateMachine,
+        name: Name,
+    ) -> Result<FileId, ArchiveError> {
+        debug_assert_eq!(name.kind, FileKind::Snapshot);
+        assert!(machine.begin_snapshot(), "a ledger has snapshots");
+        let next = |piece: &mut _| machine.next_snapshot_piece(PIECE_BYTES_MAX / 2, piece);
+        let written = self.write(name, next).await;
+        machine.abandon_snapshot();
+        if self.archive.has_lost() {
+            // The state may rest on zeros that were read in place of a chapter's page.
+            return Err(ArchiveError::Missing);
+        }
+        Ok(written?.1)
+    }
+
+    pub(super) async fn write_manifest(&mut self, manifest: &Manifest) -> Result<(), ArchiveError> {
+        let mut writer = self.begin(manifest.name());
+        writer.append(&manifest.encode().0).await?;
+        writer.end().await.map(drop)
+    }
+}
+
+impl Writer<'_, '_> {
+    pub(super) fn report(&self, bytes: u64) {
+        self.files.report(bytes);
+    }
+
+    pub(super) fn abandon(&mut self) {
+        let now = self.files.store.now();
+        self.files.archive.abandon(now, self.name);
+    }
+
+    pub(super) async fn append(&mut self, bytes: &[u8]) -> Result<(), ArchiveError> {
+        for piece in bytes.chunks(PIECE_BYTES_MAX) {
+            self.queue(piece.to_vec(), false).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn end(mut self) -> Result<(Contents, FileId), ArchiveError> {
+        self.queue(Vec::new(), true).await?;
+        let (length, hash) = (self.length, self.hash.digest128());
+        loop {
+            if let Some(contents) = self.wait().await? {
+                return Ok((contents, FileId { length, hash }));
+            }
+        }
+    }
+
+    async fn queue(&mut self, mut piece: Vec<u8>, is_last: bool) -> Result<(), ArchiveError> {
+        let is_first = self.length == 0;
+        self.hash.update(&piece);
+        self.length += piece.len() as u64;
+        loop {
+            let (now, place) = (self.files.store.now(), Place { is_first, is_last });
+            match self.files.archive.write(now, self.name, piece, place) {
+                Ok(()) => return Ok(()),
+                Err(refused) => piece = refused,
+            }
+            self.wait().await?;
+        }
+    }
+
+    /// Lets the archive work for a moment, and returns the file if it is finished then.
+    async fn wait(&mut self) -> Result<Option<Contents>, ArchiveError> {
+        let (store, mut completions) = (self.files.store, Vec::new());
+        store.pause(POLL_NS).await;
+        self.files.archive.poll(store.now(), &mut completions);
+        let own = completions.into_iter().find_map(|one| match one {
+            Completion::Finished(name, contents) if name == self.name => Some(Ok(contents)),
+            Completion::Failed(name, error) if name == self.name => Some(Err(error)),
+            _ => None,
+        });
+        own.transpose()
+    }
+}

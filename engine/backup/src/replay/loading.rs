@@ -1,0 +1,165 @@
+//! Loads the state from which a replay continues: a base from the store, or a local checkpoint.
+
+use raft::ids::{EntryId, Index, NodeId};
+use raft::membership::Membership;
+use shard::group::fault::{Fault, FaultKind};
+use shard::group::manifest::{FileId, Manifest};
+use shard::snapshot::restoring::restore_one;
+use wal::archive::{FileKind, Name};
+
+use super::{FIRST_ENTRY, Files, Machine, Replay, ReplayError};
+use crate::error::ObjectError;
+use crate::name::{Owner, StateName};
+use crate::runner::{InOrder, Store};
+use crate::state::{ArchivedFile, ArchivedState, Block, StoredState};
+
+/// The number of blocks that are downloaded while an earlier one is written.
+const BLOCKS_AT_ONCE: usize = 8;
+
+/// The snapshots of the old cluster are numbered from here on, so that none of them has the name of
+/// the new cluster's first snapshot.
+const FIRST_NUMBER: u64 = FIRST_ENTRY.index.0 + 1;
+
+/// Returns a manifest without files for the old cluster's state after the entry `applied`.
+pub(super) fn manifest(group: u64, applied: u64) -> Manifest {
+    Manifest {
+        group,
+        last: EntryId {
+            index: Index(applied.saturating_add(FIRST_NUMBER)),
+            ..FIRST_ENTRY
+        },
+        digest: 0,
+        membership: Membership::of_voters(&[NodeId(1)]).expect("one voter is a membership"),
+        image: FileId::default(),
+        chapters: Vec::new(),
+        sealed: Vec::new(),
+    }
+}
+
+/// Returns the argument `applied` with which [`manifest`] made this manifest.
+pub(super) const fn applied_in(manifest: &Manifest) -> u64 {
+    manifest.last.index.0.saturating_sub(FIRST_NUMBER)
+}
+
+/// Returns the size of a state's files.
+pub(super) async fn bytes(store: &Store, name: StateName) -> Result<u64, ObjectError> {
+    let state = StoredState::get(store, name).await?;
+    Ok(files_of(state.archive()).map(|file| id(file).length).sum())
+}
+
+/// Returns the files of a state in the order of [`Manifest::files`].
+fn files_of(state: &ArchivedState) -> impl Iterator<Item = &ArchivedFile> {
+    state.chapters.iter().chain([&state.snapshot])
+}
+
+fn id(file: &ArchivedFile) -> FileId {
+    FileId {
+        length: file.bytes.to_native(),
+        hash: file.hash.to_native(),
+    }
+}
+
+impl<M: Machine> Replay<M> {
+    /// Replaces the state by a base from the store, or by the empty state.
+    pub(super) async fn load_base(
+        &mut self,
+        files: &mut Files<'_>,
+        machine: &impl Fn(u64) -> M,
+        name: Option<StateName>,
+    ) -> Result<(), ReplayError> {
+        let old = std::mem::replace(self, Self::new(self.group, self.groups));
+        drop(old.machine);
+        let Some(name) = name else {
+            return Ok(());
+        };
+        let stored = StoredState::get(files.store, name).await?;
+        let state = stored.archive();
+        let manifest = Manifest {
+            digest: state.digest.to_native(),
+            image: id(&state.snapshot),
+            chapters: state.chapters.iter().map(id).collect(),
+            ..manifest(self.group, name.index)
+        };
+        let fetched = fetch(files, state, &manifest, &old.chapters).await?;
+        *self = Self::resume(manifest, self.groups, name.time);
+        match self.load_saved(files, machine) {
+            // The file has the bytes that the cluster stored, so the state itself is unusable.
+            Err(ReplayError::File(fault)) if fetched.contains(&fault.name) => {
+                Err(ObjectError::damaged(&name.object(), fault).into())
+            }
+            result => result,
+        }
+    }
+
+    /// Creates the state machine with the saved state, unless it exists. A file that cannot be
+    /// loaded is deleted, and the replay begins again.
+    pub(super) fn load_saved(
+        &mut self,
+        files: &mut Files<'_>,
+        machine: &impl Fn(u64) -> M,
+    ) -> Result<(), ReplayError> {
+        if self.machine.is_some() {
+            return Ok(());
+        }
+        let mut machine = machine(self.group);
+        machine.assign_group(self.group, self.groups);
+        if let Some(saved) = &self.saved
+            && let Err(fault) = restore_one(files.archive, saved, &mut machine, &mut |_| {})
+        {
+            *self = Self::new(self.group, self.groups);
+            return Err(discard(files, fault));
+        }
+        self.machine = Some(machine);
+        Ok(())
+    }
+}
+
+fn discard(files: &mut Files<'_>, fault: Fault) -> ReplayError {
+    match fault.why {
+        FaultKind::Archive(error) if error.shortage().is_some() => error.into(),
+        _ => (files.archive.remove_now(fault.name))
+            .map_or_else(ReplayError::Disk, |()| ReplayError::File(fault)),
+    }
+}
+
+/// Downloads the files of a state that the archive lacks, and returns their names. `known` lists
+/// chapters that the archive has, which need not be read to find that out.
+async fn fetch(
+    files: &mut Files<'_>,
+    state: &ArchivedState,
+    manifest: &Manifest,
+    known: &[FileId],
+) -> Result<Vec<Name>, ReplayError> {
+    let mut lacking = Vec::new();
+    for ((name, file), stored) in manifest.files().zip(files_of(state)) {
+        let (owner, is_known) = match name.kind {
+            FileKind::Chapter => (
+                Owner::Chapter(name.number),
+                known.get(name.number as usize) == Some(&file),
+            ),
+            _ => (Owner::Snapshot(state.index.to_native()), false),
+        };
+        match is_known || files.has(name, file) {
+            true => files.report(file.length),
+            false => lacking.push((name, owner, stored)),
+        }
+    }
+    let (store, group) = (files.store, manifest.group);
+    let downloads = lacking.iter().flat_map(|&(_, owner, stored)| {
+        let get = move |block: Block| block.get(store, group, owner);
+        stored.rows().map(get)
+    });
+    let mut downloads = InOrder::new(downloads, BLOCKS_AT_ONCE);
+    for &(name, _, stored) in &lacking {
+        let mut writer = files.begin(name);
+        for _ in 0..stored.blocks.len() {
+            let block = downloads.next_result().await;
+            let block = block.expect("each block has a download");
+            let block = block.inspect_err(|_| writer.abandon())?;
+            writer.append(&block).await?;
+            writer.report(block.len() as u64);
+        }
+        writer.end().await?;
+    }
+    Ok(lacking.iter().map(|(name, ..)| *name).collect())
+}

@@ -1,0 +1,384 @@
+//! Replays of a real ledger's log, compared with the states that the ledger went through.
+
+use std::sync::Arc;
+
+use backup::catalog::{self, Route};
+use backup::founding::found;
+use backup::moment::{Mark, Moment};
+use backup::name::Owner;
+use backup::replay::{FIRST_ENTRY, Files, Replay, ReplayError, RestoredGroup, replay};
+use backup::standby::route_onward;
+use backup::state::{Block, File, State};
+use cold::jobs::publish::Change;
+use cold::jobs::upload::Upload;
+use cold::manifest::{Retention, Stored};
+use cold::name::{ContentHash, Segment};
+use ledger::Ledger;
+use ledger::account::Account;
+use ledger::instruction::operation as op;
+use ledger::limits::Limits;
+use ledger::transfer::Transfer;
+use raft::ids::{Index, NodeId};
+use raft::membership::Membership;
+use raft::state_machine::{Command, StateMachine};
+use sealed::{Entry, SegmentSpec, SegmentWriter, Taken};
+use shard::group::entry::{EntryHead, EntryKind};
+use shard::group::hard_state::HardStateRecord;
+use shard::group::manifest::FileId;
+use shard::group::packing::pack;
+use shard::sessions::{REGISTER, Sessions};
+use shard::snapshot::restoring::restore_one;
+use wal::archive::FileKind;
+use wal::archive::memory::MemoryStore;
+use zerocopy::IntoBytes;
+
+use crate::history::{History, SECOND};
+
+/// The transfers of one entry. A chapter has 16 rows.
+const BATCH: u64 = 10;
+
+fn empty(_group: u64) -> Sessions<Ledger> {
+    let limits = Limits {
+        chapter_rows: 16,
+        ..Limits::default()
+    };
+    Sessions::new(Ledger::new(limits).unwrap(), &[], true)
+}
+
+fn members() -> Membership {
+    Membership::of_voters(&[NodeId(4), NodeId(5)]).unwrap()
+}
+
+/// A cluster of one group, which applies each entry and stores it.
+struct Cluster {
+    history: History,
+    machine: Sessions<Ledger>,
+    chapters: Vec<Vec<u8>>,
+    level: u8,
+    /// For each batch of transfers, its first timestamp and the ledger's digest before it.
+    batches: Vec<(u64, u128)>,
+}
+
+impl Cluster {
+    /// Runs for `seconds` seconds, with a moment in each, and a state in every fifth.
+    fn after(seconds: u64) -> Self {
+        let mut cluster = Self {
+            history: History::new(1),
+            machine: empty(0),
+            chapters: Vec::new(),
+            level: 2,
+            batches: Vec::new(),
+        };
+        cluster.machine.assign_group(0, 1);
+        cluster.append(EntryKind::Empty, 0, &[], 0);
+        let accounts = [1, 2].map(|id| Account::new(id, 1, 1));
+        cluster.append(
+            EntryKind::Command,
+            op::CREATE_ACCOUNTS,
+            accounts.as_bytes(),
+            0,
+        );
+        cluster.append(EntryKind::Command, REGISTER, &[], 0);
+        cluster.pay(0);
+        cluster.level = 5;
+        for second in 1..=seconds {
+            cluster.second();
+            if second % 5 == 0 {
+                cluster.state();
+            }
+        }
+        cluster
+    }
+
+    fn second(&mut self) -> u64 {
+        self.history.wall += SECOND;
+        self.pay(0);
+        // A receipt's bytes must not reach the ledger, whatever they look like.
+        let account = Account::new(self.history.wall.into(), 1, 1);
+        self.append(
+            EntryKind::Receipt,
+            op::CREATE_ACCOUNTS,
+            account.as_bytes(),
+            0,
+        );
+        // A leader whose clock is behind continues the ledger's time.
+        self.pay(5 * SECOND);
+        self.history.wall += 1_000;
+        let (mut moment, mut mark) = (Moment::default(), Mark::default());
+        (moment.time, mark.digest) = (self.history.wall - 1, self.machine.inner().digest());
+        self.append(EntryKind::Command, op::MARK_MOMENT, &[0; 8], 0);
+        (mark.index, mark.time) = (self.history.last[0], self.machine.time());
+        moment.marks = vec![mark];
+        (self.history.run(async |store| moment.put(store).await)).unwrap();
+        moment.time
+    }
+
+    fn pay(&mut self, behind: u64) {
+        let first = u128::from(self.batches.len() as u64 * BATCH + 1);
+        let transfer = |id| Transfer::new(id, 1, 1).between(1, 2).with_amount(1);
+        let transfers = Vec::from_iter((first..).take(BATCH as usize).map(transfer));
+        let before = self.machine.inner().digest();
+        self.append(
+            EntryKind::Command,
+            op::CREATE_TRANSFERS,
+            transfers.as_bytes(),
+            behind,
+        );
+        let began = self.machine.inner().transfer(first).unwrap().timestamp;
+        self.batches.push((began.get(), before));
+    }
+
+    fn append(&mut self, kind: EntryKind, operation: u8, plain: &[u8], behind: u64) {
+        self.history.last[0] += 1;
+        let (index, time) = (self.history.last[0], self.history.wall - behind);
+        let mut head = EntryHead::made(Index(0), time, kind).at_level(self.level);
+        (head.operation, head.client) = (operation, 9.into());
+        self.machine.raise(self.level);
+        if kind == EntryKind::Command {
+            let (index, payload) = (Index(index), plain);
+            let command = Command {
+                index,
+                time,
+                operation,
+                payload,
+            };
+            (self.machine).apply_for(head.asker(), command, &mut Vec::new());
+        }
+        while let Some(number) = self.machine.due_chapter() {
+            let mut chapter = Vec::new();
+            while !self.machine.next_chapter_piece(1 << 16, &mut chapter) {}
+            (self
+                .machine
+                .attach_chapter(number, Arc::new(chapter.clone())))
+            .unwrap();
+            self.chapters.push(chapter);
+        }
+        let packed = pack(plain, 0);
+        assert_eq!(packed.is_some(), operation == op::CREATE_TRANSFERS);
+        let head = if packed.is_some() {
+            head.packed()
+        } else {
+            head
+        };
+        let payload = packed.as_deref().unwrap_or(plain);
+        let (head, payload_crc) = (head.as_bytes(), crc32fast::hash(payload));
+        self.store(&Entry {
+            index,
+            term: 7 << 40,
+            time,
+            head,
+            payload,
+            payload_crc,
+        });
+    }
+
+    fn store(&mut self, entry: &Entry<'_>) {
+        let mut writer = SegmentWriter::new(SegmentSpec::new(0, 0), entry.index).unwrap();
+        let mut file = Vec::new();
+        while writer.append(entry, 1 << 16, &mut file).unwrap() == Taken::Part {}
+        while !writer.finish(1 << 16, &mut file).unwrap() {}
+        let segment = Segment {
+            group: 0,
+            first: entry.index,
+            last: entry.index,
+            bytes: file.len() as u64,
+            hash: ContentHash::of(&file),
+            copy: 0,
+        };
+        let job = Upload::new(segment, Arc::new(file), false, None);
+        (self.history.run(async |store| store.run(job).await)).unwrap();
+        let retention = Retention::Keep;
+        (self.history).change(0, Change::Put(Stored { segment, retention }));
+    }
+
+    fn state(&mut self) {
+        let (mut state, mut snapshot) = (State::default(), Vec::new());
+        assert!(self.machine.begin_snapshot());
+        while !self.machine.next_snapshot_piece(1 << 16, &mut snapshot) {}
+        (state.index, state.time) = (self.history.last[0], self.machine.time());
+        state.digest = self.machine.digest();
+        let mut file = |owner, bytes: &[u8]| {
+            let (mut file, id) = (File::default(), FileId::of(bytes));
+            (file.bytes, file.hash) = (id.length, id.hash);
+            for part in bytes.chunks(bytes.len() / 2 + 1) {
+                let put = self
+                    .history
+                    .run(async |store| Block::put(store, 0, owner, part).await);
+                file.blocks.push(put.unwrap());
+            }
+            file
+        };
+        state.snapshot = file(Owner::Snapshot(state.index), &snapshot);
+        let chapters = (0..).zip(&self.chapters);
+        state.chapters = Vec::from_iter(chapters.map(|(nth, it)| file(Owner::Chapter(nth), it)));
+        (self.history.run(async |store| state.put(store).await)).unwrap();
+    }
+
+    fn restore(&mut self, route: &Route, disk: &MemoryStore) -> Result<RestoredGroup, ReplayError> {
+        let mut archive = disk.archive();
+        let restored = (self.history).run(async |store| {
+            replay(store, route, &mut archive, |_| true, empty, &members()).await
+        });
+        restored.map(|mut groups| groups.remove(0))
+    }
+
+    fn fresh(&mut self, at: u64) -> RestoredGroup {
+        let route = self.history.route(Some(at)).unwrap();
+        self.restore(&route, &MemoryStore::new(0)).unwrap()
+    }
+
+    fn gets(&mut self) -> u64 {
+        self.history.runner.objects().tasks_done("get")
+    }
+}
+
+#[test]
+fn every_time_gives_the_ledger_of_that_time_and_the_same_files_from_any_base() {
+    let mut cluster = Cluster::after(7);
+    let (states, mut bases) = (cluster.history.names("v2/0000000000000000/states/"), 0);
+    for (nth, (began, digest_before)) in (0_u64..).zip(cluster.batches.clone()).skip(1) {
+        // The cut ends before a batch exactly if the batch begins after the time.
+        assert_eq!(cluster.fresh(began - 1).digest_at_cut, digest_before);
+        let (route, disk) = (
+            cluster.history.route(Some(began)).unwrap(),
+            MemoryStore::new(nth),
+        );
+        let restored = cluster.restore(&route, &disk).unwrap();
+        let (manifest, mut machine) = (&restored.manifest, empty(0));
+        restore_one(&mut disk.archive(), manifest, &mut machine, &mut |_| {}).unwrap();
+        let paid = machine.inner().account(2).unwrap().credits_posted.get();
+        assert_eq!(paid, u128::from((nth + 1) * BATCH));
+        assert!(machine.is_empty() && machine.time() > began && machine.due_chapter().is_none());
+        assert_eq!(
+            (manifest.last, &manifest.membership),
+            (FIRST_ENTRY, &members())
+        );
+        assert_eq!(disk.names().len(), manifest.chapters.len() + 2);
+
+        bases += usize::from(route.groups[0].base.is_some());
+        let lost = states.iter().cloned().collect();
+        let route = (cluster.history)
+            .run(async |store| catalog::route_avoiding(store, Some(began), &lost).await);
+        let from_nothing = cluster.restore(&route.unwrap(), &MemoryStore::new(nth));
+        assert_eq!(from_nothing, Ok(restored));
+    }
+    assert_eq!(bases, 4);
+}
+
+#[test]
+fn a_group_without_entries_before_the_cut_is_founded_at_the_backups_level() {
+    let mut cluster = Cluster::after(1);
+    let (mut route, disk) = (cluster.history.route(None).unwrap(), MemoryStore::new(1));
+    route.time = 5;
+    let (restored, mut machine) = (cluster.restore(&route, &disk).unwrap(), empty(0));
+    restore_one(
+        &mut disk.archive(),
+        &restored.manifest,
+        &mut machine,
+        &mut |_| {},
+    )
+    .unwrap();
+    assert_eq!((restored.cut, machine.level()), (1, 5));
+    assert!(machine.inner().account(1).is_none());
+
+    let (log, mut heads) = (wal::device::memory::MemoryDisk::new(4 << 20, 1), Vec::new());
+    let options = wal::Options::new(wal::Identity {
+        cluster: 2,
+        node: 4,
+        log: 0,
+    });
+    found(log.device(), options.clone(), 1, [&restored.manifest]).unwrap();
+    log.lose_power();
+    let visit =
+        &mut |found: &wal::Recovered<'_>| heads.push(HardStateRecord::parse(found.record.head));
+    wal::Wal::open(log.device(), options, 2, visit).unwrap();
+    let bases = Vec::from_iter(
+        heads
+            .iter()
+            .map(|head| head.unwrap().base.map(|base| base.last)),
+    );
+    assert_eq!(bases, [Some(FIRST_ENTRY)]);
+}
+
+#[test]
+fn a_wrong_digest_and_a_missing_segment_are_refused() {
+    let mut cluster = Cluster::after(2);
+    let good = cluster.history.route(None).unwrap();
+    let (mut wrong, mut short) = (good.clone(), good);
+    wrong.groups[0].mark.digest ^= 1;
+    let refused = cluster.restore(&wrong, &MemoryStore::new(1));
+    assert!(
+        matches!(refused, Err(ReplayError::Diverged { .. })),
+        "{refused:?}"
+    );
+    short.groups[0].segments.remove(2);
+    let refused = cluster.restore(&short, &MemoryStore::new(1));
+    assert_eq!(refused, Err(ReplayError::Gap { group: 0, index: 3 }));
+}
+
+#[test]
+fn a_restore_that_fails_at_any_step_is_repeated_without_its_finished_chapters() {
+    let mut cluster = Cluster::after(6);
+    let (route, whole) = (cluster.history.route(None).unwrap(), MemoryStore::new(0));
+    let before = cluster.gets();
+    let expected = cluster.restore(&route, &whole);
+    let (all, of_base) = (cluster.gets() - before, 6);
+    for step in 0..whole.steps() {
+        let disk = MemoryStore::new(step);
+        disk.fail_step(step);
+        drop(cluster.restore(&route, &disk));
+        disk.crash(step);
+        let is_fetched =
+            |name: &&wal::archive::Name| name.kind == FileKind::Chapter && name.number < of_base;
+        let kept = disk.names().iter().filter(is_fetched).count() as u64;
+        cluster.history.runner.objects().abandon();
+        let before = cluster.gets();
+        assert_eq!(cluster.restore(&route, &disk), expected, "step {step}");
+        assert!(cluster.gets() - before <= all - 2 * kept, "step {step}");
+    }
+}
+
+#[test]
+fn a_standby_that_restarts_or_goes_back_ends_like_a_fresh_restore() {
+    let (mut cluster, disk) = (Cluster::after(1), MemoryStore::new(1));
+    let (mut archive, mut standby) = (disk.archive(), Replay::new(0, 1));
+    let mut checkpoints = Vec::new();
+    for second in 0..6 {
+        let time = cluster.second();
+        cluster.state();
+        let checkpoint = cluster.history.run(async |store| {
+            let route = route_onward(store, &[standby.applied()])
+                .await
+                .unwrap()
+                .unwrap();
+            assert!(route.time == time && (second == 0 || route.groups[0].segments.len() == 5));
+            let mut files = Files::new(store, &mut archive, &|_| {});
+            (standby
+                .advance(&mut files, &empty, &route.groups[0], time)
+                .await)
+                .unwrap();
+            standby.checkpoint(&mut files, &empty).await.unwrap()
+        });
+        if second % 2 == 0 {
+            standby = Replay::resume(checkpoint.clone(), 1, time);
+        }
+        checkpoints.push((checkpoint, time));
+    }
+    for (from, to) in [(5, 5), (1, 5), (5, 2)] {
+        let ((checkpoint, time), at) = (checkpoints[from].clone(), checkpoints[to].1);
+        let route = cluster.history.route(Some(at)).unwrap();
+        let restored = cluster.history.run(async |store| {
+            let mut standby = Replay::resume(checkpoint, 1, time);
+            let mut files = Files::new(store, &mut archive, &|_| {});
+            (standby
+                .advance(&mut files, &empty, &route.groups[0], at)
+                .await)
+                .unwrap();
+            standby
+                .finish(&mut files, &empty, &members())
+                .await
+                .unwrap()
+        });
+        assert_eq!(restored, cluster.fresh(at), "{from} to {to}");
+    }
+}
