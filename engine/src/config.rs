@@ -18,6 +18,7 @@ pub(crate) mod files;
 pub(crate) mod gateway;
 pub(crate) mod keys;
 pub mod losses;
+pub(crate) mod origin;
 pub mod size;
 pub mod text;
 

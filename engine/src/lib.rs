@@ -26,6 +26,7 @@ pub use crate::config::{archive, clock, error, losses};
 pub use crate::network::{access, addresses, local_users, tls};
 pub use crate::node::{monitor, security};
 pub use crate::runtime::{core, driver};
+pub use crate::server::restore;
 pub use crate::service::{changes, gateway, ledger_client, prefault, region, resolver, spill};
 pub use crate::storage::{folder, keys, log};
 pub use crate::telemetry::notices;

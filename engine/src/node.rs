@@ -272,6 +272,9 @@ fn tell_start(
         layout.groups,
         places.join(", ")
     ));
+    if let Some(origin) = crate::storage::folder::origin_of(dir) {
+        say(format!("the cluster was restored from {origin}"));
+    }
     let history = match &options.history {
         None => "not kept",
         Some(history) if history.cold.is_some() => "kept, in an object store too",
@@ -311,7 +314,7 @@ fn network(
         core,
         cores: layout.cores,
         incarnation,
-        layout_digest: folder.founding().layout_digest(),
+        layout_digest: folder.founding_digest(),
         codec: Codec::None,
         listen,
         peers: others

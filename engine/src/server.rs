@@ -7,6 +7,7 @@
 
 mod builder;
 mod ledgers;
+pub mod restore;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

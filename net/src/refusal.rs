@@ -33,8 +33,12 @@ pub enum Refusal {
     /// (3) The node with this id is not a member of the cluster.
     #[error("node {0} is not a member of the cluster")]
     UnknownNode(u32),
-    /// (4) Members, groups or limits differ; the detail is the digest of the refusing end.
-    #[error("members, groups or limits differ (the other end's digest is {0:#x})")]
+    /// (4) Members, groups, limits or the restored backup differ; the detail is the digest of the
+    /// refusing end.
+    #[error(
+        "members, groups or limits differ, or the two nodes were not restored to the same time of \
+         one backup (the other end's digest is {0:#x})"
+    )]
     LayoutDiffers(u64),
     /// (5) The two sides have different core numbers or different numbers of cores.
     #[error("that address belongs to core {core} of {cores}, not to the expected core")]

@@ -15,8 +15,8 @@ use crate::settings::given::Settings;
 use crate::settings::join_lists;
 use crate::verbs::{
     balance, bench, cert, changes, cold, completion, config, credit, doctor, examples, explain,
-    format, history, import, inspect, keys, limits, man, members, proxy, reconcile, start, status,
-    transactions, upgrade,
+    format, history, import, inspect, keys, limits, man, members, proxy, reconcile, restore, start,
+    status, transactions, upgrade,
 };
 
 /// The sections of the list of subcommands: the first subcommand of each, and its heading.
@@ -75,6 +75,8 @@ pub(crate) enum Verb {
     Explain(explain::Arguments),
     /// Prepare a data folder for a node
     Format(format::Arguments),
+    /// Prepare a node of a new cluster from a backup, or keep a standby
+    Restore(Box<restore::Arguments>),
     /// Run a node from its data folder
     Start(Box<start::Arguments>),
     /// Check and show the settings of a node
@@ -123,6 +125,7 @@ impl Verb {
         match self {
             Self::Start(_)
             | Self::Proxy(_)
+            | Self::Restore(_)
             | Self::Import(_)
             | Self::Members(_)
             | Self::Upgrade(_) => LevelFilter::Info,

@@ -18,6 +18,7 @@ pub(crate) mod cold;
 pub(crate) mod disk;
 pub(crate) mod environment;
 pub(crate) mod internal;
+pub(crate) mod restore;
 pub(crate) mod usage;
 
 use crate::answer::Exit;
@@ -65,6 +66,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Entry> {
         cluster::ALL,
         internal::ALL,
         cold::ALL,
+        restore::ALL,
     ]
     .into_iter()
     .flatten()

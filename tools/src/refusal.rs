@@ -8,7 +8,7 @@ use engine::keys::KeysError;
 use wal::inspect::InspectError;
 use wal::{DeviceError, WalError};
 
-use crate::catalogue::{Entry, cluster, cold, disk, environment, internal, usage};
+use crate::catalogue::{Entry, cluster, cold, disk, environment, internal, restore, usage};
 use crate::doctor;
 use crate::failure::Failure;
 
@@ -30,6 +30,12 @@ pub(crate) fn of_engine(error: &EngineError, place: &str) -> Failure {
         EngineError::CertificateOfAnother { .. } => &cluster::CERTIFICATE,
         EngineError::DoorElsewhere { .. } => &usage::GATEWAY_OPEN,
         EngineError::Door { .. } => &cluster::CANNOT_LISTEN,
+        EngineError::FolderNotEmpty { dir } | EngineError::FolderNotFormatted { dir, .. }
+            if engine::restore::is_unfinished(dir) =>
+        {
+            let cause = format!("{} holds a standby or an unfinished restore", dir.display());
+            return Failure::new(&restore::UNFINISHED, cause, place);
+        }
         EngineError::FolderNotEmpty { .. } => &disk::FOLDER_NOT_EMPTY,
         EngineError::FolderNotFormatted { .. } => &disk::NOT_FORMATTED,
         EngineError::FolderInUse { .. } => &disk::FOLDER_IN_USE,

@@ -21,6 +21,7 @@ pub(crate) mod man;
 pub(crate) mod members;
 pub(crate) mod proxy;
 pub(crate) mod reconcile;
+pub(crate) mod restore;
 pub(crate) mod start;
 pub(crate) mod status;
 pub(crate) mod transactions;
@@ -48,6 +49,7 @@ pub(crate) fn run(verb: &Verb, output: Output) -> Result<Answer, Failure> {
         Verb::Examples(arguments) => examples::run(arguments, output),
         Verb::Explain(arguments) => explain::run(arguments, output),
         Verb::Format(arguments) => format::run(arguments, output),
+        Verb::Restore(arguments) => restore::run(arguments, output),
         Verb::Members(arguments) => members::run(arguments, output),
         Verb::Upgrade(arguments) => upgrade::run(arguments, output),
         Verb::Proxy(arguments) => proxy::run(arguments, output),

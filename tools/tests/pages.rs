@@ -149,6 +149,7 @@ fn flags_named_in_prose_exist() {
         "members",
         "upgrade",
         "limits",
+        "restore",
         "reconcile",
     ];
     let known: BTreeSet<String> = verbs.iter().flat_map(|verb| flags(&[verb])).collect();

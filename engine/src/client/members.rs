@@ -17,6 +17,7 @@ use shard::shard::orders::{CORE, ORDER, order_body};
 pub use shard::shard::orders::{Node, Nodes, Progress};
 
 use crate::config::error::EngineError;
+use crate::config::origin::Origin;
 use crate::config::{Layout, NodeAddress};
 use crate::network::addresses::place::Place;
 use crate::network::addresses::{Addresses, nowhere};
@@ -59,15 +60,30 @@ pub(crate) fn head(operation: u8) -> RequestHead {
 
 /// Formats `dir` for a node that joins a running cluster at the address `place`. `nodes` lists the
 /// current members. `options` must contain the founding layout, whether or not this node is a
-/// founder.
+/// founder. A restored cluster refuses such a node; see [`format_joining_with_origin`].
 ///
 /// # Errors
 /// Returns the errors of [`crate::log::format`].
 pub fn format_joining(
     dir: &Path,
+    options: FormatOptions,
+    place: &Place,
+    nodes: &Nodes,
+) -> Result<(), EngineError> {
+    format_joining_with_origin(dir, options, place, nodes, None)
+}
+
+/// Formats a folder like [`format_joining`], for a cluster that may have been restored. `origin` is
+/// what [`Origin::noted_in`] finds in [`Progress::founding`].
+///
+/// # Errors
+/// Returns the errors of [`crate::log::format`].
+pub fn format_joining_with_origin(
+    dir: &Path,
     mut options: FormatOptions,
     place: &Place,
     nodes: &Nodes,
+    origin: Option<Origin>,
 ) -> Result<(), EngineError> {
     let Layout {
         nodes: listed,
@@ -101,5 +117,5 @@ pub fn format_joining(
             names = names.with_node(node.id, name);
         }
     }
-    crate::storage::log::format_among(dir, &options, &names, founders)
+    crate::storage::log::format_among(dir, &options, &names, (founders, origin))
 }

@@ -126,6 +126,8 @@ impl NodeBuilder {
             core,
             layout: folder.layout().clone(),
             founding: folder.founding(),
+            origin: folder.origin(),
+            lacks_restored_state: folder.lacks_restored_state(core),
             level: folder.level,
             addresses: addresses.clone(),
             options: options.clone(),

@@ -21,6 +21,7 @@ use wal::device::uring::UringDevice;
 use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
 use crate::config::losses::Losses;
+use crate::config::origin::Origin;
 use crate::config::{Io, Layout, Limits, Options};
 use crate::network::addresses::Addresses;
 use crate::network::addresses::lookup::Lookup;
@@ -45,6 +46,10 @@ pub(crate) struct Host<F> {
     pub(crate) layout: Layout,
     /// The layout with only the founding nodes. It omits this node if it joined later.
     pub(crate) founding: Layout,
+    /// The backup from which the cluster was restored.
+    pub(crate) origin: Option<Origin>,
+    /// True if the restored state is missing, so that the disk must be a replacement.
+    pub(crate) lacks_restored_state: bool,
     /// The highest format level to which groups may rise automatically.
     pub(crate) level: u8,
     /// The node addresses that the operator has configured on this node.
@@ -317,7 +322,7 @@ where
             heartbeat_interval: timing.election_timeout_ms * 1_000_000 / 8,
             stopwatch: timing.stopwatch,
             window_bytes: Setup::window_share(groups_on_core),
-            is_rejoining: self.losses.is_disk_lost,
+            is_rejoining: self.losses.is_disk_lost || self.lacks_restored_state,
             retention: monitor::retention(timing),
             // A seed that differs between nodes and between starts.
             seed: SystemClock.wall() ^ u64::from(self.node.0).rotate_left(48),
@@ -373,7 +378,8 @@ where
         shard.hold_level(self.level);
         shard.set_encryption(self.encryption.of_core(core));
         shard.share_time(self.newest_time);
-        shard.set_founding(self.founding.to_toml());
+        let origin = self.origin.map(Origin::line).unwrap_or_default();
+        shard.set_founding(origin + &self.founding.to_toml());
         let first = shard.replicas().first();
         let is_as_founded = self.founding == self.layout
             && !self.losses.is_disk_lost

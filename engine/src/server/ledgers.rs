@@ -83,7 +83,7 @@ impl Memory {
 
 /// Returns a ledger's limits. `unshelved` transfers may wait in memory for their chapter, but never
 /// fewer than two chapters' worth, however many groups there are.
-fn limits(limits: Limits, unshelved: u64) -> LedgerLimits {
+pub(super) fn limits(limits: Limits, unshelved: u64) -> LedgerLimits {
     let default = LedgerLimits::default();
     let count = |limit: u64| usize::try_from(limit).unwrap_or(usize::MAX);
     let transfers_max = count(limits.transfers_max).min(ROWS_MAX);

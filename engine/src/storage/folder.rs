@@ -12,6 +12,8 @@
 //! - `quorate.toml` is the folder's *description*. A folder without it is never started.
 //! - `format` first writes the description as `quorate.toml.formatting`, and renames it last. A folder
 //!   with that file has never held data, so another `format` may discard what the first one left.
+//! - A folder with `restore.json` and no description is an unfinished restore, which neither a start
+//!   nor `format` accepts.
 //! - The description's first line is the format version, which is read before anything else. Its
 //!   last line is the CRC-32 of all bytes before that line.
 //! - At most one process has a folder open. The lock is released when that process ends.
@@ -25,24 +27,31 @@ use std::path::{Path, PathBuf};
 use raft::ids::NodeId;
 use rustix::fs::{FlockOperation, flock};
 use shard::entry::LEVEL;
+use wal::archive::{FileKind, Name};
 
 use crate::config::error::EngineError;
 use crate::config::files::{replace_file, sync_dir};
+use crate::config::origin::Origin;
 use crate::config::{ConfigError, Layout, within};
 use crate::network::addresses::place::Place;
 use crate::network::addresses::{self, Addresses};
 
 /// The format that `format` writes.
 pub const FORMAT_VERSION: u64 = 1;
-/// The format of an encrypted folder, and the newest that `Folder::open` reads.
+/// The format of an encrypted folder.
 const FORMAT_ENCRYPTED: u64 = 2;
+/// The format of a restored cluster's folder. A version that ignored its origin would join nodes of
+/// another history.
+const FORMAT_RESTORED: u64 = 3;
+/// The format of a folder that is both, and the newest that `Folder::open` reads.
+const FORMAT_RESTORED_ENCRYPTED: u64 = 4;
 
 const DESCRIPTION: &str = "quorate.toml";
 /// The name of the description until `format` has finished.
 const FORMATTING: &str = "quorate.toml.formatting";
 /// Folder of snapshots and chapters in a core's folder.
 pub(crate) const ARCHIVE: &str = "archive";
-const LOCK: &str = "LOCK";
+pub(crate) const LOCK: &str = "LOCK";
 const VERSION_LINE: &str = "# quorate data folder, format ";
 const NODE_LINE: &str = "# node ";
 const LEVEL_LINE: &str = "# level ";
@@ -87,6 +96,7 @@ pub struct Folder {
     /// The format level of the version that formatted the folder, or 0 if that version did not
     /// record it.
     pub(crate) level: u8,
+    origin: Option<Origin>,
     _lock: Lock,
 }
 
@@ -100,18 +110,11 @@ pub struct Folder {
 pub(crate) fn format_with<E: From<EngineError>>(
     dir: &Path,
     options: &FormatOptions,
-    founders: usize,
+    (founders, origin): (usize, Option<Origin>),
     mut make_log: impl FnMut(u16, &Path) -> Result<(), E>,
 ) -> Result<(), E> {
-    let layout = &options.layout;
-    layout.check().map_err(EngineError::from)?;
-    let voters_max = raft::quorum::VOTERS_MAX as u64;
-    within("number of founding nodes", founders as u64, 1, voters_max)
-        .map_err(EngineError::from)?;
-    let node = options.node;
-    if layout.address_of(NodeId(node), 0).is_none() {
-        return Err(EngineError::from(ConfigError::UnknownNode { id: node }).into());
-    }
+    let (layout, node) = (&options.layout, options.node);
+    check_founding(options, founders).map_err(EngineError::from)?;
     fs::create_dir_all(dir).map_err(EngineError::file("create", dir))?;
     // The first check keeps the lock file out of other people's folders. Only the second one is
     // safe against another `format`.
@@ -126,7 +129,7 @@ pub(crate) fn format_with<E: From<EngineError>>(
     }
     let formatting = dir.join(FORMATTING);
     let mut file = File::create(&formatting).map_err(EngineError::file("create", &formatting))?;
-    file.write_all(describe(layout, node, founders).as_bytes())
+    file.write_all(describe(layout, node, founders, origin).as_bytes())
         .and_then(|()| file.sync_all())
         .map_err(EngineError::file("write", &formatting))?;
     sync_dir(dir)?;
@@ -140,6 +143,38 @@ pub(crate) fn format_with<E: From<EngineError>>(
     let path = dir.join(DESCRIPTION);
     fs::rename(&formatting, &path).map_err(EngineError::file("rename", &path))?;
     Ok(sync_dir(dir)?)
+}
+
+/// Checks that the first `founders` nodes of the layout can found a cluster that has this node.
+pub(crate) fn check_founding(options: &FormatOptions, founders: usize) -> Result<(), ConfigError> {
+    options.layout.check()?;
+    let voters_max = raft::quorum::VOTERS_MAX as u64;
+    within("number of founding nodes", founders as u64, 1, voters_max)?;
+    let id = options.node;
+    let address = options.layout.address_of(NodeId(id), 0);
+    address.map(drop).ok_or(ConfigError::UnknownNode { id })
+}
+
+/// Writes the description of a restored node, after which the folder can be started.
+pub(crate) fn describe_restored(
+    dir: &Path,
+    FormatOptions { layout, node, .. }: &FormatOptions,
+    origin: Origin,
+    is_encrypted: bool,
+) -> Result<(), EngineError> {
+    let text = describe(layout, *node, layout.nodes.len(), Some(origin));
+    let text = if is_encrypted { encrypted(&text) } else { text };
+    replace_file(dir, DESCRIPTION, &text)
+}
+
+/// Returns whether a folder has a description, valid or not.
+pub(crate) fn is_described(dir: &Path) -> bool {
+    dir.join(DESCRIPTION).exists()
+}
+
+/// Returns the origin in a folder's description, without locking the folder.
+pub(crate) fn origin_of(dir: &Path) -> Option<Origin> {
+    Origin::noted_in(&read_description(&dir.join(DESCRIPTION)).ok()?)
 }
 
 /// Returns what an interrupted `format` has left in a folder, besides the lock and the description.
@@ -185,6 +220,7 @@ impl Folder {
                 .unwrap_or(usize::MAX)
                 .clamp(1, layout.nodes.len()),
             level: noted(&text, LEVEL_LINE).unwrap_or(0),
+            origin: Origin::noted_in(&text),
             layout,
             _lock: lock,
         })
@@ -283,6 +319,34 @@ impl Folder {
         layout
     }
 
+    /// Returns the backup from which the cluster was restored, or `None` if it began empty.
+    #[must_use]
+    pub const fn origin(&self) -> Option<Origin> {
+        self.origin
+    }
+
+    /// Returns the digest that nodes compare in the handshake.
+    pub(crate) fn founding_digest(&self) -> u64 {
+        let digest = self.founding().layout_digest();
+        self.origin.map_or(digest, |origin| origin.mix(digest))
+    }
+
+    /// Returns true if this node founded a restored cluster, and a core has no state at all. Its
+    /// disk has then been replaced. Such nodes must not elect one another and begin an empty ledger.
+    pub(crate) fn lacks_restored_state(&self, core: u16) -> bool {
+        let is_manifest = |file: fs::DirEntry| {
+            let name = file.file_name().to_str().and_then(Name::parse);
+            name.is_some_and(|name| name.kind == FileKind::Manifest)
+        };
+        let has_state = || match fs::read_dir(self.archive_dir(core)) {
+            Ok(files) => files.flatten().any(is_manifest),
+            // The core reports any other error when it opens the folder.
+            Err(error) => error.kind() != io::ErrorKind::NotFound,
+        };
+        let is_founder = self.founding().address_of(self.node, 0).is_some();
+        self.origin.is_some() && is_founder && !has_state()
+    }
+
     /// Returns the identity that a core's log must carry.
     #[must_use]
     pub fn log_identity(&self, core: u16) -> wal::Identity {
@@ -308,20 +372,25 @@ impl Folder {
             return Ok(());
         }
         let text = read_description(&self.dir.join(DESCRIPTION))?;
-        let (from, to) = (text.find('\n'), text.rfind(CHECKSUM_LINE));
-        let body = &text[from.unwrap_or(0)..to.unwrap_or(text.len())];
-        replace_file(
-            &self.dir,
-            DESCRIPTION,
-            &guarded(format!("{VERSION_LINE}{FORMAT_ENCRYPTED}{body}")),
-        )
+        replace_file(&self.dir, DESCRIPTION, &encrypted(&text))
     }
+}
+
+/// Returns a description with the format version of encrypted folders.
+fn encrypted(text: &str) -> String {
+    let (from, to) = (text.find('\n'), text.rfind(CHECKSUM_LINE));
+    let body = &text[from.unwrap_or(0)..to.unwrap_or(text.len())];
+    let version = Origin::noted_in(text).map_or(FORMAT_ENCRYPTED, |_| FORMAT_RESTORED_ENCRYPTED);
+    guarded(format!("{VERSION_LINE}{version}{body}"))
 }
 
 /// Returns whether the folder has the format version of encrypted folders.
 pub(crate) fn is_marked_encrypted(dir: &Path) -> bool {
-    let line = format!("{VERSION_LINE}{FORMAT_ENCRYPTED}\n");
-    read_description(&dir.join(DESCRIPTION)).is_ok_and(|text| text.starts_with(&line))
+    let text = read_description(&dir.join(DESCRIPTION)).unwrap_or_default();
+    matches!(
+        noted(&text, VERSION_LINE),
+        Some(FORMAT_ENCRYPTED | FORMAT_RESTORED_ENCRYPTED)
+    )
 }
 
 /// Returns the cluster number and the node id of a folder, without locking it.
@@ -331,7 +400,7 @@ pub(crate) fn owner(dir: &Path) -> Result<(u64, u32), EngineError> {
     Ok((layout.cluster, node.0))
 }
 
-fn core_dir(dir: &Path, core: u16) -> PathBuf {
+pub(crate) fn core_dir(dir: &Path, core: u16) -> PathBuf {
     dir.join(format!("core-{core:03}"))
 }
 
@@ -364,7 +433,7 @@ pub fn is_of_file_system(name: &OsStr) -> bool {
 }
 
 #[derive(Debug)]
-struct Lock(File);
+pub(crate) struct Lock(File);
 
 impl Drop for Lock {
     fn drop(&mut self) {
@@ -375,7 +444,7 @@ impl Drop for Lock {
 }
 
 /// Takes the folder's lock and records this process's id in the lock file.
-fn lock(dir: &Path) -> Result<Lock, EngineError> {
+pub(crate) fn lock(dir: &Path) -> Result<Lock, EngineError> {
     use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
     let path = dir.join(LOCK);
     let mut options = OpenOptions::new();
@@ -418,10 +487,12 @@ fn noted<T: std::str::FromStr>(text: &str, start: &str) -> Option<T> {
         .ok()
 }
 
-fn describe(layout: &Layout, node: u32, founders: usize) -> String {
+fn describe(layout: &Layout, node: u32, founders: usize, origin: Option<Origin>) -> String {
+    let version = origin.map_or(FORMAT_VERSION, |_| FORMAT_RESTORED);
+    let origin = origin.map(Origin::line).unwrap_or_default();
     let text = format!(
-        "{VERSION_LINE}{FORMAT_VERSION}\n# Written by format; the last line guards every byte above it.\n\
-         {NODE_LINE}{node}\n{FOUNDERS_LINE}{founders}\n{LEVEL_LINE}{LEVEL}\n\n{}\n",
+        "{VERSION_LINE}{version}\n# Written by format; the last line guards every byte above it.\n\
+         {NODE_LINE}{node}\n{FOUNDERS_LINE}{founders}\n{LEVEL_LINE}{LEVEL}\n{origin}\n{}\n",
         layout.to_toml()
     );
     guarded(text)
@@ -469,8 +540,9 @@ fn undescribe(dir: &Path, path: &Path, text: &str) -> Result<(NodeId, Layout), E
     let found: u64 = version
         .and_then(|version| version.parse().ok())
         .ok_or_else(malformed)?;
-    if found > FORMAT_ENCRYPTED {
-        let supported = FORMAT_ENCRYPTED;
+    let is_restored = found >= FORMAT_RESTORED;
+    if found > FORMAT_RESTORED_ENCRYPTED {
+        let supported = FORMAT_RESTORED_ENCRYPTED;
         return Err(EngineError::FolderNewer {
             dir: dir.to_owned(),
             found,
@@ -493,6 +565,9 @@ fn undescribe(dir: &Path, path: &Path, text: &str) -> Result<(NodeId, Layout), E
         });
     }
     let node: u32 = noted(body, NODE_LINE).ok_or_else(malformed)?;
+    if Origin::noted_in(body).is_some() != is_restored {
+        return Err(malformed());
+    }
     let layout = Layout::parse(body)?;
     if layout.address_of(NodeId(node), 0).is_none() {
         return Err(ConfigError::UnknownNode { id: node }.into());
@@ -507,7 +582,7 @@ mod tests {
 
     use raft::ids::NodeId;
 
-    use super::{FORMAT_ENCRYPTED, Folder, FormatOptions, format_with};
+    use super::{FORMAT_RESTORED_ENCRYPTED, Folder, FormatOptions, format_with};
     use crate::config::error::EngineError;
     use crate::config::{ConfigError, Layout, NodeAddress};
 
@@ -521,9 +596,12 @@ mod tests {
     }
 
     fn format_here(dir: &Path, options: &FormatOptions) -> Result<(), EngineError> {
-        format_with(dir, options, options.layout.nodes.len(), |_, path| {
-            fs::write(path.join("log"), b"log").map_err(EngineError::file("write", path))
-        })
+        format_with(
+            dir,
+            options,
+            (options.layout.nodes.len(), None),
+            |_, path| fs::write(path.join("log"), b"log").map_err(EngineError::file("write", path)),
+        )
     }
 
     fn formatted() -> tempfile::TempDir {
@@ -560,7 +638,7 @@ mod tests {
     #[test]
     fn the_documented_example_is_true() {
         let document = include_str!("../../../docs/formats-folder.md");
-        let text = super::describe(&options().layout, 2, options().layout.nodes.len());
+        let text = super::describe(&options().layout, 2, options().layout.nodes.len(), None);
         assert!(
             document.contains(&format!("```toml\n{text}```\n")),
             "{text}"
@@ -624,7 +702,7 @@ mod tests {
     #[test]
     fn an_interrupted_format_is_never_started() {
         let dir = tempfile::tempdir().expect("a temporary folder");
-        let broken = format_with(dir.path(), &options(), 1, |core, path| match core {
+        let broken = format_with(dir.path(), &options(), (1, None), |core, path| match core {
             0 => Ok(()),
             _ => Err(EngineError::file("write", path)(std::io::Error::other(
                 "disk full",
@@ -676,7 +754,7 @@ mod tests {
         match Folder::open(dir.path(), None) {
             Err(EngineError::FolderNewer {
                 found: 9,
-                supported: FORMAT_ENCRYPTED,
+                supported: FORMAT_RESTORED_ENCRYPTED,
                 ..
             }) => {}
             other => panic!("a newer format was expected: {other:?}"),

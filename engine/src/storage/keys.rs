@@ -13,6 +13,7 @@ mod core_dumps;
 mod error;
 mod keyring_files;
 mod provider;
+mod restoring;
 
 use std::fs::File;
 use std::io;

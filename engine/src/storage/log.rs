@@ -5,14 +5,17 @@ use std::io;
 use std::path::Path;
 
 use raft::ids::NodeId;
+use shard::manifest::Manifest;
+use wal::cipher::log::LogKeys;
 use wal::device::Action;
 use wal::device::file::FileDevice;
 use wal::device::uring::UringDevice;
-use wal::{DeviceError, Identity, Wal, WalError};
+use wal::{DeviceError, Identity, WalError};
 
 use crate::config::Layout;
 use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
+use crate::config::origin::Origin;
 use crate::network::addresses::Addresses;
 use crate::runtime::driver::wake::Wake;
 use crate::storage::folder::{self, FormatOptions};
@@ -42,35 +45,53 @@ pub fn format_at(
     options: &FormatOptions,
     names: &Addresses,
 ) -> Result<(), EngineError> {
-    format_among(dir, options, names, options.layout.nodes.len())
+    format_among(dir, options, names, (options.layout.nodes.len(), None))
 }
 
-/// Formats a data folder like `format_at`, recording that only the first `founders` nodes of the
-/// layout founded the cluster.
+/// Formats a data folder like `format_at`. `founding` says how many leading nodes of the layout
+/// founded the cluster, and from which backup.
 pub(crate) fn format_among(
     dir: &Path,
     options: &FormatOptions,
     names: &Addresses,
-    founders: usize,
+    founding: (usize, Option<Origin>),
 ) -> Result<(), EngineError> {
-    let layout = &options.layout;
-    let segments = options.prewrite_bytes.div_ceil(layout.segment_bytes.max(1));
-    let segments = u32::try_from(segments.max(SEGMENTS_PREWRITTEN_MIN)).unwrap_or(u32::MAX);
-    super::space::check(dir, layout, segments)?;
-    folder::format_with(dir, options, founders, |core, path| {
+    check_space(dir, options)?;
+    folder::format_with(dir, options, founding, |core, path| {
         if core == 0 && !names.is_empty() {
             names.write(dir)?;
         }
-        let log = |source| EngineError::Log { core, source };
-        let mut wal_options = wal::Options::new(identity(layout, NodeId(options.node), core));
-        wal_options.preallocate_segments = segments;
-        wal_options.segments_max = wal_options.segments_max.max(segments);
-        let device = FileDevice::open(path, layout.segment_bytes, 1, None);
-        let device = device.map_err(|error| log(WalError::from(error)))?;
-        let now = SystemClock.wall();
-        Wal::open(device, wal_options, now, &mut |_| {}).map_err(log)?;
-        Ok(())
+        create(path, options, core, None, &[])
     })
+}
+
+fn prewritten_segments(options: &FormatOptions) -> u32 {
+    let segments = (options.prewrite_bytes).div_ceil(options.layout.segment_bytes.max(1));
+    u32::try_from(segments.max(SEGMENTS_PREWRITTEN_MIN)).unwrap_or(u32::MAX)
+}
+
+/// Fails if the new logs of all cores would not fit on the disk.
+pub(crate) fn check_space(dir: &Path, options: &FormatOptions) -> Result<(), EngineError> {
+    super::space::check(dir, &options.layout, prewritten_segments(options))
+}
+
+/// Creates a core's log in the folder `path`. `restored` has the states with which its groups begin.
+pub(crate) fn create(
+    path: &Path,
+    options: &FormatOptions,
+    core: u16,
+    keys: Option<LogKeys>,
+    restored: &[Manifest],
+) -> Result<(), EngineError> {
+    let (layout, segments) = (&options.layout, prewritten_segments(options));
+    let log = |source| EngineError::Log { core, source };
+    let mut wal_options = wal::Options::new(identity(layout, NodeId(options.node), core));
+    wal_options.preallocate_segments = segments;
+    wal_options.segments_max = wal_options.segments_max.max(segments);
+    let device = FileDevice::open(path, layout.segment_bytes, 1, None);
+    let device = device.map_err(|error| log(WalError::from(error)))?;
+    let now = SystemClock.wall();
+    backup::founding::found(device.with_keys(keys), wal_options, now, restored).map_err(log)
 }
 
 /// Returns the options for opening a core's log.

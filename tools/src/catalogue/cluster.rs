@@ -33,6 +33,7 @@ entries! {
             accepted, so repeating it after a pause is safe." }
     LAYOUT_DIFFERS { code: "E4007", title: "the other end has another layout of the cluster", exit: Failed,
         fix: ["format the nodes of one cluster with the same --nodes, --cores, --groups and limits",
+              "in a restored cluster, restore every node with the same --at, or prepare it with quorate format --join",
               "run the same release on all nodes:  quorate --version"],
         explanation: "In the handshake both ends send a digest of everything on which replicas must agree: members, cores, \
             groups, limits, and the version of the rules for applying entries. The digests differ, so the nodes would assign \

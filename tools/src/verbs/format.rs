@@ -8,6 +8,7 @@ use engine::addresses::place::Place;
 use engine::config::size::ByteSize;
 use engine::config::{Layout, Limits, NodeAddress};
 use engine::folder::FormatOptions;
+use engine::restore::Origin;
 use engine::{log, members};
 use serde::Serialize;
 use wal::limits::SEGMENT_BYTES;
@@ -187,11 +188,12 @@ fn join(arguments: &Arguments, address: &Place) -> Result<u32, Failure> {
     let place = arguments.data_dir.display().to_string();
     let layout = Layout::parse(&told.founding)
         .map_err(|error| refusal::of_engine(&error.into(), &asked.places()))?;
-    members::format_joining(
+    members::format_joining_with_origin(
         &arguments.data_dir,
         options(arguments, layout, node),
         address,
         &told.nodes,
+        Origin::noted_in(&told.founding),
     )
     .map_err(|error| refusal::of_engine(&error, &place))?;
     Ok(node)

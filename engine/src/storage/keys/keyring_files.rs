@@ -52,7 +52,11 @@ pub(crate) struct KeyringFiles<'a> {
 
 impl<'a> KeyringFiles<'a> {
     pub(crate) fn lock(dir: &'a Path) -> Result<Self, EngineError> {
-        let owner = folder::owner(dir)?;
+        Self::lock_as(dir, folder::owner(dir)?)
+    }
+
+    /// Locks the keyring of a folder that has no description to name its cluster and node yet.
+    pub(crate) fn lock_as(dir: &'a Path, owner: (u64, u32)) -> Result<Self, EngineError> {
         let lock = File::open(dir).and_then(|lock| lock.lock().map(|()| lock));
         let lock = lock.map_err(EngineError::file("lock", dir))?;
         Ok(Self { dir, owner, lock })

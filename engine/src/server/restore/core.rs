@@ -1,0 +1,154 @@
+//! The part of a restore that belongs to one core: its archive and the replays of its groups.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use backup::catalog::Route;
+use backup::error::ObjectError;
+use backup::replay::{Files, Replay, ReplayError};
+use backup::runner::Store;
+use ledger::ledger::Ledger;
+use raft::membership::Membership;
+use shard::manifest::Manifest;
+use shard::sessions::Sessions;
+use wal::archive::Archive;
+use wal::archive::folder::{ArchiveThread, FolderArchive};
+
+use super::RestoreFailure;
+use super::source::{Source, run_locally};
+use crate::config::error::EngineError;
+use crate::storage::folder::{self, ARCHIVE, FormatOptions};
+use crate::storage::keys::FolderKeys;
+use crate::storage::log;
+
+/// The function that creates the empty state machine of a group.
+pub(super) type NewMachine<'a> = &'a (dyn Fn(u64) -> Sessions<Ledger> + Sync);
+
+/// One core of the node that is being restored.
+pub(super) struct Core {
+    number: u16,
+    dir: PathBuf,
+    archive: FolderArchive,
+    pub(super) replays: Vec<Replay<Sessions<Ledger>>>,
+    /// The core's own connection to the store, once it has needed one.
+    pub(super) source: Option<Source>,
+    /// The states that the core has written last.
+    pub(super) written: Vec<Manifest>,
+}
+
+impl Core {
+    pub(super) fn open(
+        dir: &Path,
+        number: u16,
+        thread: ArchiveThread,
+        keys: Option<&FolderKeys>,
+        replays: Vec<Replay<Sessions<Ledger>>>,
+    ) -> Result<Self, RestoreFailure> {
+        let (dir, keys) = (
+            folder::core_dir(dir, number),
+            keys.map(FolderKeys::of_files),
+        );
+        let archive = FolderArchive::open_with_keys(&dir.join(ARCHIVE), thread, None, keys);
+        let mut archive = archive.map_err(ReplayError::Disk)?.trusting_unchanged(true);
+        // Listing removes the unfinished files of an interrupted run.
+        archive.list_now().map_err(ReplayError::Disk)?;
+        Ok(Self {
+            number,
+            dir,
+            archive,
+            replays,
+            source: None,
+            written: Vec::new(),
+        })
+    }
+
+    /// Returns the bytes that [`Self::advance`] will report at most.
+    pub(super) async fn bytes_ahead(
+        &self,
+        store: &Store,
+        route: &Route,
+    ) -> Result<u64, ObjectError> {
+        let mut bytes = 0;
+        for replay in &self.replays {
+            let part = &route.groups[replay.group() as usize];
+            bytes += replay.bytes_ahead(store, part, route.time).await?;
+        }
+        Ok(bytes)
+    }
+
+    /// Brings the core's groups to the route's time.
+    pub(super) fn advance(
+        &mut self,
+        route: &Route,
+        machine: NewMachine<'_>,
+        progress: &dyn Fn(u64),
+    ) -> Result<(), ReplayError> {
+        let source = self.source.as_mut().expect("the core was given a source");
+        source.run(async |store| {
+            let mut files = Files::new(store, &mut self.archive, progress);
+            for replay in &mut self.replays {
+                let part = &route.groups[replay.group() as usize];
+                replay
+                    .advance(&mut files, &machine, part, route.time)
+                    .await?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Saves the states of the core's groups.
+    pub(super) fn checkpoint(&mut self, machine: NewMachine<'_>) -> Result<(), ReplayError> {
+        self.written.clear();
+        run_locally(async |store| {
+            let mut files = Files::new(store, &mut self.archive, &|_| {});
+            for replay in &mut self.replays {
+                (self.written).push(replay.checkpoint(&mut files, &machine).await?);
+            }
+            Ok(())
+        })
+    }
+
+    /// Writes the states with which the core's groups begin in the new cluster.
+    pub(super) fn finish(
+        &mut self,
+        machine: NewMachine<'_>,
+        members: &Membership,
+    ) -> Result<(), ReplayError> {
+        self.written.clear();
+        run_locally(async |store| {
+            let mut files = Files::new(store, &mut self.archive, &|_| {});
+            for replay in self.replays.drain(..) {
+                let restored = replay.finish(&mut files, &machine, members).await?;
+                self.written.push(restored.manifest);
+            }
+            Ok(())
+        })
+    }
+
+    /// Creates the core's log, in place of any that an interrupted run has left.
+    pub(super) fn create_log(
+        &self,
+        format: &FormatOptions,
+        keys: Option<&FolderKeys>,
+    ) -> Result<(), EngineError> {
+        let files = fs::read_dir(&self.dir).map_err(EngineError::file("read", &self.dir))?;
+        for path in files
+            .flatten()
+            .map(|file| file.path())
+            .filter(|path| path.is_file())
+        {
+            fs::remove_file(&path).map_err(EngineError::file("remove", &path))?;
+        }
+        let keys = keys.map(FolderKeys::of_log).transpose()?;
+        log::create(&self.dir, format, self.number, keys, &self.written)?;
+        crate::config::files::sync_dir(&self.dir)
+    }
+
+    /// Deletes the files that the states which were written last do not need.
+    pub(super) fn tidy(&mut self) -> Result<(), ReplayError> {
+        Ok(backup::replay::remove_all_but(
+            &mut self.archive,
+            &self.written,
+        )?)
+    }
+}

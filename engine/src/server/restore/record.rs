@@ -1,0 +1,188 @@
+//! The file `restore.json`, which marks a folder as an unfinished restore, and the file `take-over`,
+//! which asks a standby to stop.
+//!
+//! The record is written before any other file of a restore, and is removed after the folder's
+//! description. It holds the standby's checkpoint, so that all groups change to a new one at once.
+
+use std::path::Path;
+use std::time::Duration;
+use std::{fs, io};
+
+use backup::catalog::Route;
+use serde::{Deserialize, Serialize};
+use shard::manifest::Manifest;
+
+use super::{RestoreFailure, RestoreOptions};
+use crate::config::error::EngineError;
+use crate::config::files::replace_file;
+use crate::storage::folder::{self, Lock};
+
+const RECORD: &str = "restore.json";
+/// The name under which a record is written before it is renamed.
+const PARTIAL: &str = "restore.json.partial";
+const TAKE_OVER: &str = "take-over";
+/// The size limit of a record. A chapter takes about 100 bytes of it.
+const BYTES_MAX: u64 = 4 << 30;
+/// The time between two attempts to get the lock from a standby.
+const LOCK_PAUSE: Duration = Duration::from_millis(20);
+
+/// The settings of the cluster that made a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Backup {
+    pub(super) cluster: u64,
+    pub(super) cores: u16,
+    pub(super) groups: u64,
+    pub(super) accounts_max: u64,
+    pub(super) transfers_max: u64,
+}
+
+impl Backup {
+    pub(super) fn of(route: &Route) -> Self {
+        let source = route.moment.source();
+        Self {
+            cluster: source.cluster,
+            cores: u16::try_from(source.cores).unwrap_or(u16::MAX),
+            groups: route.groups.len() as u64,
+            accounts_max: source.accounts_max,
+            transfers_max: source.transfers_max,
+        }
+    }
+}
+
+/// The settings and the checkpoint of an unfinished restore.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Record {
+    pub(super) backup: Backup,
+    from: String,
+    cluster: u64,
+    node: u32,
+    nodes: Vec<(u32, String)>,
+    pub(super) cores: u16,
+    segment_bytes: Option<u64>,
+    prewrite_bytes: u64,
+    /// True if the process that holds the folder stops when it is asked to.
+    follows: bool,
+    /// The time of the saved state, and the encoded manifest of each group.
+    pub(super) checkpoint: Option<(u64, Vec<Vec<u8>>)>,
+}
+
+impl Record {
+    pub(super) fn new(options: &RestoreOptions, backup: Backup, cores: u16, follows: bool) -> Self {
+        let nodes = options.nodes.iter();
+        Self {
+            backup,
+            from: options.from.clone(),
+            cluster: options.cluster,
+            node: options.node,
+            nodes: nodes.map(|(id, place)| (*id, place.to_string())).collect(),
+            cores,
+            segment_bytes: options.segment_bytes,
+            prewrite_bytes: options.prewrite_bytes,
+            follows,
+            checkpoint: None,
+        }
+    }
+
+    pub(super) fn options(&self, dir: &Path) -> Result<RestoreOptions, EngineError> {
+        let parse = |(id, place): &(u32, String)| Some((*id, place.parse().ok()?));
+        let nodes: Option<Vec<_>> = self.nodes.iter().map(parse).collect();
+        let nodes = nodes.ok_or_else(|| damaged(dir, "a node's address is invalid"))?;
+        let mut options = RestoreOptions::new(dir, &self.from, self.cluster, self.node, nodes);
+        (options.cores, options.segment_bytes) = (Some(self.cores), self.segment_bytes);
+        options.prewrite_bytes = self.prewrite_bytes;
+        Ok(options)
+    }
+
+    pub(super) fn exists(dir: &Path) -> bool {
+        dir.join(RECORD).exists()
+    }
+
+    /// Returns the record of a folder, or `None` if the folder is missing or empty. Fails if the
+    /// folder holds anything else than an unfinished restore.
+    pub(super) fn read(dir: &Path) -> Result<Option<Self>, RestoreFailure> {
+        if let Some(origin) = folder::origin_of(dir) {
+            return Err(RestoreFailure::Finished(origin));
+        }
+        if !super::is_unfinished(dir) {
+            return Ok(check_empty(dir).map(|()| None)?);
+        }
+        let path = dir.join(RECORD);
+        let text = wal::whole_file::read(&path, BYTES_MAX);
+        let text = text.map_err(EngineError::file("read", path))?;
+        Ok(serde_json::from_slice(&text).map_err(|error| damaged(dir, error))?)
+    }
+
+    pub(super) fn write(&self, dir: &Path) -> Result<(), EngineError> {
+        let text = serde_json::to_string(self).expect("numbers and strings always serialize");
+        replace_file(dir, RECORD, &text)
+    }
+
+    /// Removes the record of a finished restore. It would do no harm, so a failure is ignored.
+    pub(super) fn remove(dir: &Path) {
+        let _ = [RECORD, TAKE_OVER].map(|name| fs::remove_file(dir.join(name)));
+    }
+
+    /// Returns the time of the checkpoint.
+    pub(super) fn saved_at(&self) -> Option<u64> {
+        self.manifests().map(|(time, _)| time)
+    }
+
+    /// Returns the checkpoint, if it has a valid manifest for every group.
+    pub(super) fn manifests(&self) -> Option<(u64, Vec<Manifest>)> {
+        let (time, encoded) = self.checkpoint.as_ref()?;
+        let parse = |(group, bytes): (u64, &Vec<u8>)| {
+            let (manifest, _) = Manifest::parse(bytes).ok()?;
+            (manifest.group == group).then_some(manifest)
+        };
+        let manifests: Vec<_> = (0..).zip(encoded).map(parse).collect::<Option<_>>()?;
+        (manifests.len() as u64 == self.backup.groups).then_some((*time, manifests))
+    }
+}
+
+fn damaged(dir: &Path, cause: impl ToString) -> EngineError {
+    let cause = format!("{}; delete the folder and begin again", cause.to_string());
+    EngineError::file("parse", dir.join(RECORD))(io::Error::other(cause))
+}
+
+fn check_empty(dir: &Path) -> Result<(), EngineError> {
+    let files = match fs::read_dir(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        files => files.map_err(EngineError::file("read", dir))?,
+    };
+    let mut names = files.flatten().map(|file| file.file_name());
+    match names
+        .all(|name| name == folder::LOCK || name == PARTIAL || folder::is_of_file_system(&name))
+    {
+        true => Ok(()),
+        false => Err(EngineError::FolderNotEmpty {
+            dir: dir.to_owned(),
+        }),
+    }
+}
+
+/// Returns true if another process waits for the standby in this folder to stop.
+pub(super) fn is_taken_over(dir: &Path) -> bool {
+    dir.join(TAKE_OVER).exists()
+}
+
+/// Creates and locks the folder. With `takes_over`, it first makes a standby there stop.
+pub(super) fn lock(dir: &Path, takes_over: bool) -> Result<Lock, RestoreFailure> {
+    fs::create_dir_all(dir).map_err(EngineError::file("create", dir))?;
+    let request = dir.join(TAKE_OVER);
+    let is_standby = || Record::read(dir).map(|record| record.is_some_and(|it| it.follows));
+    loop {
+        match folder::lock(dir) {
+            Err(EngineError::FolderInUse { .. }) if takes_over && is_standby()? => {
+                // The request is repeated, because a supervisor may restart the standby.
+                fs::write(&request, "").map_err(EngineError::file("create", &request))?;
+                std::thread::park_timeout(LOCK_PAUSE);
+            }
+            Err(error) => return Err(error.into()),
+            Ok(lock) => {
+                // The request is usually absent.
+                let _ = fs::remove_file(&request);
+                return Ok(lock);
+            }
+        }
+    }
+}

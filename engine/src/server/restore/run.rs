@@ -1,0 +1,310 @@
+//! One run of a restore or a standby in a locked folder. Each core works on a thread of its own.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
+
+use backup::catalog::{Route, RouteError};
+use backup::error::ObjectError;
+use backup::replay::{Replay, ReplayError};
+use ledger::ledger::Ledger;
+use raft::ids::{GroupId, NodeId};
+use raft::membership::Membership;
+use shard::manifest::Manifest;
+use shard::sessions::Sessions;
+use wal::archive::folder::ArchiveThread;
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::core::{Core, NewMachine};
+use super::record::{self, Backup, Record};
+use super::source::Source;
+use super::{Progress, Report, RestoreFailure, RestoreOptions};
+use crate::config::error::EngineError;
+use crate::config::files::sync_dir;
+use crate::config::origin::Origin;
+use crate::server::ledgers;
+use crate::service::gateway::with_sessions;
+use crate::service::spill;
+use crate::storage::folder::{self, FormatOptions, Lock};
+use crate::storage::keys::{self, FolderKeys, KeysError};
+use crate::storage::log;
+
+/// The number of times that a run starts over after it has deleted a damaged local file.
+const DAMAGED_FILES_MAX: usize = 64;
+
+/// A restore in progress.
+pub(super) struct Run<'a> {
+    options: &'a RestoreOptions,
+    report: Report<'a>,
+    format: FormatOptions,
+    record: Record,
+    machine: Box<dyn Fn(u64) -> Sessions<Ledger> + Sync>,
+    cores: Vec<Core>,
+    /// The time at which all groups are, or `None` if they are not at one time.
+    time: Option<u64>,
+    keys: Option<FolderKeys>,
+    _lock: Lock,
+}
+
+impl<'a> Run<'a> {
+    /// Validates the options, takes the folder, and continues from its checkpoint if it has one. A
+    /// run that `finishes` stops a standby in the folder.
+    pub(super) fn open(
+        options: &'a RestoreOptions,
+        backup: Backup,
+        finishes: bool,
+        report: Report<'a>,
+    ) -> Result<Self, RestoreFailure> {
+        let (dir, format) = (&*options.dir, options.format(backup)?);
+        let (layout, machine) = (&format.layout, machines(options, &format)?);
+        let mut record = Record::new(options, backup, layout.cores, !finishes);
+        log::check_space(dir, &format)?;
+        // A standby is not stopped for a run that would be refused.
+        continued(options, &record)?;
+        match options.keys.clone() {
+            None if keys::is_encrypted(dir) => return Err(KeysError::Forgotten.into()),
+            Some(mut provider) => drop(provider.new_key()?),
+            None => {}
+        }
+        let lock = record::lock(dir, finishes)?;
+        record.checkpoint = continued(options, &record)?.and_then(|earlier| earlier.checkpoint);
+        // The record comes first, because the folder must never hold other files without it.
+        if !Record::exists(dir) {
+            record.write(dir)?;
+        }
+        let open_keys = |provider| FolderKeys::open_restoring(dir, &format, provider);
+        let keys = options.keys.clone().map(open_keys).transpose()?;
+        record.write(dir)?;
+        let saved = record.manifests();
+        let replay = |GroupId(group)| match &saved {
+            Some((time, all)) => Replay::resume(all[group as usize].clone(), backup.groups, *time),
+            None => Replay::new(group, backup.groups),
+        };
+        let thread = ArchiveThread::start(|| {});
+        let thread = thread.map_err(|source| EngineError::Start { core: 0, source })?;
+        let cores = (0..layout.cores).map(|core| {
+            let replays = layout.groups_of(core).map(replay).collect();
+            Core::open(dir, core, thread.clone(), keys.as_ref(), replays)
+        });
+        let cores = cores.collect::<Result<_, _>>()?;
+        sync_dir(dir)?;
+        Ok(Self {
+            options,
+            report,
+            time: saved.map(|(time, _)| time),
+            format,
+            record,
+            machine,
+            cores,
+            keys,
+            _lock: lock,
+        })
+    }
+
+    /// Returns the time at which all groups are.
+    pub(super) const fn time(&self) -> Option<u64> {
+        self.time
+    }
+
+    /// Returns the time of the folder's checkpoint.
+    pub(super) fn saved_at(&self) -> Option<u64> {
+        self.record.checkpoint.as_ref().map(|(time, _)| *time)
+    }
+
+    /// Returns the index that each group has applied, in the order of the groups.
+    pub(super) fn applied(&self) -> Vec<u64> {
+        let mut all = Vec::from_iter(self.cores.iter().flat_map(|core| &core.replays));
+        all.sort_by_key(|replay| replay.group());
+        all.iter().map(|replay| replay.applied()).collect()
+    }
+
+    /// Fails if a route belongs to another cluster than the run began with.
+    pub(super) fn check(&self, route: &Route) -> Result<(), RestoreFailure> {
+        check_backup(self.record.backup, Backup::of(route))
+    }
+
+    /// Brings all groups to the route's time. It finds other routes around objects that are lost.
+    pub(super) fn advance(
+        &mut self,
+        source: &mut Source,
+        mut route: Route,
+    ) -> Result<(), RestoreFailure> {
+        let (mut lost, mut causes, mut damaged_files) = (BTreeSet::new(), Vec::new(), 0);
+        self.time = None;
+        loop {
+            self.check(&route)?;
+            match self.take(source, &route)? {
+                Ok(()) => break,
+                Err(ReplayError::Object(error)) => {
+                    if !name_of_lost(&error).is_some_and(|name| lost.insert(name.to_owned())) {
+                        return Err(error.into());
+                    }
+                    causes.push(error);
+                }
+                Err(ReplayError::File(_)) if damaged_files < DAMAGED_FILES_MAX => {
+                    damaged_files += 1
+                }
+                Err(error) => return Err(error.into()),
+            }
+            route = match source.route(Some(route.time), &lost) {
+                Ok(route) => route,
+                // The catalog knows only the object's name.
+                Err(RouteError::Lost { cause, nearest }) => {
+                    let is_it = |own: &ObjectError| name_of_lost(own) == name_of_lost(&cause);
+                    let cause = causes.into_iter().find(is_it).unwrap_or(cause);
+                    return Err(RouteError::Lost { cause, nearest }.into());
+                }
+                Err(error) => return Err(error.into()),
+            };
+        }
+        let is_news =
+            |error: &&ObjectError| !name_of_lost(error).is_some_and(|it| lost.contains(it));
+        let passed_over = causes
+            .iter()
+            .chain(route.passed_over.iter().filter(is_news));
+        passed_over.for_each(|error| (self.report)(Progress::PassedOver(error)));
+        self.time = Some(route.time);
+        Ok(())
+    }
+
+    /// Follows one route. The inner error is that of the replay.
+    fn take(
+        &mut self,
+        source: &mut Source,
+        route: &Route,
+    ) -> Result<Result<(), ReplayError>, RestoreFailure> {
+        let mut total = 0;
+        for core in &mut self.cores {
+            if core.source.is_none() {
+                core.source = Some(source.another()?);
+            }
+            match source.run(async |store| core.bytes_ahead(store, route).await) {
+                Ok(bytes) => total += bytes,
+                Err(error) => return Ok(Err(error.into())),
+            }
+        }
+        let (time, report, sum) = (route.time, self.report, AtomicU64::new(0));
+        let progress = |bytes| {
+            let done = sum.fetch_add(bytes, Ordering::Relaxed) + bytes;
+            report(Progress::Working { time, done, total });
+        };
+        progress(0);
+        self.on_all_cores(|core, machine| core.advance(route, machine, &progress))
+    }
+
+    fn on_all_cores(
+        &mut self,
+        work: impl Fn(&mut Core, NewMachine<'_>) -> Result<(), ReplayError> + Sync,
+    ) -> Result<Result<(), ReplayError>, RestoreFailure> {
+        let (work, machine) = (&work, &*self.machine);
+        thread::scope(|scope| {
+            let mut threads = Vec::new();
+            for (core, part) in (0..).zip(&mut self.cores) {
+                let thread = thread::Builder::new().name(format!("restore-{core}"));
+                let thread = thread.spawn_scoped(scope, move || work(part, machine));
+                threads.push(thread.map_err(|source| EngineError::Start { core, source })?);
+            }
+            let mut results = threads.into_iter().map(thread::ScopedJoinHandle::join);
+            Ok(results
+                .try_for_each(|it| it.unwrap_or_else(|panic| std::panic::resume_unwind(panic))))
+        })
+    }
+
+    /// Returns the states that the cores have written last, in the order of the groups.
+    fn written(&self) -> Vec<&Manifest> {
+        let mut all = Vec::from_iter(self.cores.iter().flat_map(|core| &core.written));
+        all.sort_by_key(|manifest| manifest.group);
+        all
+    }
+
+    /// Saves the state in the folder, if all groups are at one time that is not saved yet.
+    pub(super) fn checkpoint(&mut self) -> Result<(), RestoreFailure> {
+        let Some(time) = self.time.filter(|time| Some(*time) != self.saved_at()) else {
+            return Ok(());
+        };
+        self.on_all_cores(Core::checkpoint)??;
+        let manifests = self.written().into_iter().map(|one| one.encode().0);
+        self.record.checkpoint = Some((time, manifests.collect()));
+        self.record.write(&self.options.dir)?;
+        self.cores.iter_mut().try_for_each(Core::tidy)?;
+        (self.report)(Progress::Saved(time));
+        Ok(())
+    }
+
+    /// Turns the folder into that of a node which can be started.
+    pub(super) fn finish(mut self) -> Result<Origin, RestoreFailure> {
+        let (dir, time) = (
+            &*self.options.dir,
+            self.time.expect("the groups have one time"),
+        );
+        let nodes = Vec::from_iter(self.options.nodes.iter().map(|(id, _)| NodeId(*id)));
+        let members = Membership::of_voters(&nodes).expect("the layout was checked");
+        self.on_all_cores(|core, machine| core.finish(machine, &members))??;
+        let digests = self.written().into_iter().map(|one| one.digest);
+        let origin = Origin {
+            cluster: self.record.backup.cluster,
+            time,
+            digest: xxh3_128(&Vec::from_iter(digests.flat_map(u128::to_le_bytes))),
+        };
+        for core in &self.cores {
+            core.create_log(&self.format, self.keys.as_ref())?;
+        }
+        let names = self.options.names();
+        if !names.is_empty() {
+            names.write(dir)?;
+        }
+        folder::describe_restored(dir, &self.format, origin, self.keys.is_some())?;
+        Record::remove(dir);
+        // The checkpoint was needed until now. If its files stay, the node deletes them.
+        let _ = self.cores.iter_mut().try_for_each(Core::tidy);
+        Ok(origin)
+    }
+}
+
+/// Returns the folder's earlier record, unless the new one contradicts it.
+fn continued(options: &RestoreOptions, new: &Record) -> Result<Option<Record>, RestoreFailure> {
+    let Some(earlier) = Record::read(&options.dir)? else {
+        return Ok(None);
+    };
+    check_backup(earlier.backup, new.backup)?;
+    if earlier.cores != new.cores {
+        let why = format!("for {} cores, and not for {}", earlier.cores, new.cores);
+        return Err(RestoreFailure::OtherRestore(why));
+    }
+    Ok(Some(earlier))
+}
+
+fn check_backup(own: Backup, found: Backup) -> Result<(), RestoreFailure> {
+    if own == found {
+        return Ok(());
+    }
+    Err(RestoreFailure::OtherRestore(format!(
+        "of cluster {} with {} groups, but the store has the backup of another cluster: number {} with {} groups",
+        own.cluster, own.groups, found.cluster, found.groups
+    )))
+}
+
+fn name_of_lost(error: &ObjectError) -> Option<&str> {
+    match error {
+        ObjectError::Missing(name) | ObjectError::Damaged { name, .. } => Some(name),
+        _ => None,
+    }
+}
+
+/// Returns the function that creates a group's empty state machine.
+fn machines(
+    options: &RestoreOptions,
+    format: &FormatOptions,
+) -> Result<Box<dyn Fn(u64) -> Sessions<Ledger> + Sync>, EngineError> {
+    let limits = ledgers::limits(format.layout.limits, 0);
+    let accounts = options.accounts_dir.as_ref();
+    let accounts = accounts.map(|dir| spill::source(dir).map_err(EngineError::file("use", dir)));
+    let accounts = accounts.transpose()?;
+    Ok(Box::new(move |group| {
+        let mut ledger = Ledger::new(limits).expect("the limits are within `ROWS_MAX`");
+        if let Some(source) = accounts.clone() {
+            ledger.draw_accounts_from(source);
+        }
+        with_sessions(GroupId(group), ledger)
+    }))
+}

@@ -1,0 +1,218 @@
+//! The store from which a restore reads. It refuses every request that would change the store.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, channel};
+use std::task::Poll;
+use std::time::Duration;
+
+use backup::catalog::{self, Route, RouteError};
+use backup::runner::{Runner, Store};
+use backup::standby;
+use cold::key::{FileKeeper, KeyKeeper};
+use cold::location::Location;
+use cold::store::remote::{Remote, Wake};
+use cold::store::{Busy, Ended, ObjectStore, StoreError, Task};
+
+use super::{RestoreFailure, RestoreOptions};
+use crate::config::archive::ColdOptions;
+use crate::config::clock::SystemClock;
+use crate::config::error::EngineError;
+use crate::storage::keys::{Provider, read_cold_keys};
+
+/// The attempts of a request while a route is sought, which end within about two seconds if the
+/// store refuses connections. Downloads have the usual patience.
+const ROUTE_ATTEMPTS: u32 = 5;
+
+/// The longest time between two polls of a procedure, in nanoseconds.
+const POLL_NS_MAX: u64 = 50_000_000;
+
+/// The number of low bits of a token that a procedure may use.
+const TOKEN_BITS: u32 = 32;
+
+/// One thread's connection to the store.
+pub(super) struct Source {
+    access: Access,
+    store: ReadOnly,
+    woken: Receiver<()>,
+}
+
+/// The address and the keys of the store.
+#[derive(Clone)]
+struct Access {
+    location: Location,
+    cold_keys: Option<FileKeeper>,
+    keys: Option<Provider>,
+}
+
+struct ReadOnly {
+    remote: Remote,
+    /// The number of the current procedure. It keeps the late answers of earlier ones apart.
+    procedure: u64,
+    refused: Vec<Ended>,
+}
+
+impl ObjectStore for &mut ReadOnly {
+    fn submit(&mut self, token: u64, task: Task) -> Result<(), Busy> {
+        if let Task::Get { .. } | Task::Head { .. } | Task::List { .. } | Task::OpenKey(_) = task {
+            return (self.remote).submit(self.procedure << TOKEN_BITS | token, task);
+        }
+        let result = Err(StoreError::Denied("a restore only reads".to_owned()));
+        self.refused.push(Ended { token, result });
+        Ok(())
+    }
+
+    fn poll(&mut self, ended: &mut Vec<Ended>) {
+        let mut all = Vec::new();
+        self.remote.poll(&mut all);
+        for Ended { token, result } in all {
+            let token = token ^ self.procedure << TOKEN_BITS;
+            if token >> TOKEN_BITS == 0 {
+                ended.push(Ended { token, result });
+            }
+        }
+        ended.append(&mut self.refused);
+    }
+}
+
+impl Source {
+    pub(super) fn open(options: &RestoreOptions) -> Result<Self, RestoreFailure> {
+        let mut cold = ColdOptions::at(options.from.clone());
+        cold.keys.clone_from(&options.cold_keys);
+        let location = options.from.parse().map_err(|source| {
+            let address = options.from.clone();
+            EngineError::ColdAddress { address, source }
+        })?;
+        Self::with(Access {
+            location,
+            cold_keys: read_cold_keys(&cold)?,
+            keys: options.keys.clone(),
+        })
+    }
+
+    /// Opens the store again, for another thread.
+    pub(super) fn another(&self) -> Result<Self, RestoreFailure> {
+        Self::with(self.access.clone())
+    }
+
+    fn with(access: Access) -> Result<Self, RestoreFailure> {
+        // Opening would create a missing folder.
+        if let Location::Folder(folder) = &access.location
+            && !folder.is_dir()
+        {
+            return Err(RestoreFailure::NoStore(folder.clone()));
+        }
+        let keeper: Option<Box<dyn KeyKeeper>> = match access.clone() {
+            Access {
+                cold_keys: Some(file),
+                ..
+            } => Some(Box::new(file)),
+            Access { keys, .. } => keys.map(|provider| Box::new(provider) as _),
+        };
+        let (wake, woken) = channel();
+        // The send fails only if the source was dropped.
+        let wake: Wake = Arc::new(move || wake.send(()).unwrap_or_default());
+        let remote = Remote::open(&access.location, keeper, wake).map_err(|source| {
+            let address = access.location.to_string();
+            EngineError::ColdStore { address, source }
+        })?;
+        let store = ReadOnly {
+            remote,
+            procedure: 0,
+            refused: Vec::new(),
+        };
+        Ok(Self {
+            access,
+            store,
+            woken,
+        })
+    }
+
+    /// Runs a procedure to its end.
+    pub(super) fn run<T>(&mut self, procedure: impl AsyncFnOnce(&Store) -> T) -> T {
+        let output = self.run_unless(&|| false, procedure);
+        output.expect("nothing cancels it")
+    }
+
+    /// Runs a procedure, and drops it as soon as `is_cancelled` returns true.
+    fn run_unless<T>(
+        &mut self,
+        is_cancelled: &dyn Fn() -> bool,
+        procedure: impl AsyncFnOnce(&Store) -> T,
+    ) -> Option<T> {
+        self.store.procedure += 1;
+        let runner = Runner::new(&mut self.store, false);
+        let wait = |time| {
+            // A timeout is as good a reason to poll as an answer.
+            let _ = self.woken.recv_timeout(time);
+            self.woken.try_iter().for_each(drop);
+            !is_cancelled()
+        };
+        drive(runner, procedure, wait)
+    }
+
+    /// Returns a route that does without the objects in `lost`.
+    pub(super) fn route(
+        &mut self,
+        at: Option<u64>,
+        lost: &BTreeSet<String>,
+    ) -> Result<Route, RouteError> {
+        self.run(async |store| {
+            catalog::route_avoiding(&store.with_attempts(ROUTE_ATTEMPTS), at, lost).await
+        })
+    }
+
+    /// Returns a route to the newest moment, for groups that have applied these indexes. Returns
+    /// `None` if it was cancelled.
+    pub(super) fn route_onward(
+        &mut self,
+        applied: &[u64],
+        is_cancelled: &dyn Fn() -> bool,
+    ) -> Result<Option<Route>, RouteError> {
+        let route = self.run_unless(is_cancelled, async |store| {
+            let store = store.with_attempts(ROUTE_ATTEMPTS);
+            // A group without any state is restored faster from a base.
+            let onward = match applied.iter().all(|index| *index == 0) {
+                true => Ok(None),
+                false => standby::route_onward(&store, applied).await,
+            };
+            match onward {
+                Ok(Some(route)) => Ok(route),
+                Err(error) if !error.is_permanent() => Err(error.into()),
+                _ => catalog::route(&store, None).await,
+            }
+        });
+        route.transpose()
+    }
+}
+
+/// Runs a procedure that needs the time of a store, but none of its objects.
+pub(super) fn run_locally<T>(procedure: impl AsyncFnOnce(&Store) -> T) -> T {
+    let wait = |time| {
+        std::thread::park_timeout(time);
+        true
+    };
+    let runner = Runner::new(cold::store::memory::Memory::new(), false);
+    drive(runner, procedure, wait).expect("nothing cancels it")
+}
+
+/// Polls a procedure until it ends, or until `wait` returns false.
+fn drive<T>(
+    mut runner: Runner<impl ObjectStore>,
+    procedure: impl AsyncFnOnce(&Store) -> T,
+    mut wait: impl FnMut(Duration) -> bool,
+) -> Option<T> {
+    let store = runner.store();
+    let mut procedure = std::pin::pin!(procedure(&store));
+    loop {
+        let (now, wall) = (SystemClock.now().0, SystemClock.wall());
+        if let Poll::Ready(output) = runner.poll(procedure.as_mut(), now, wall) {
+            return Some(output);
+        }
+        let until = runner.wake_at().unwrap_or(u64::MAX);
+        let time = until.saturating_sub(SystemClock.now().0).min(POLL_NS_MAX);
+        if !wait(Duration::from_nanos(time)) {
+            return None;
+        }
+    }
+}

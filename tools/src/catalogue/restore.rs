@@ -1,0 +1,46 @@
+//! The errors E62xx, which concern a restore from the object store.
+
+use super::entries;
+
+entries! {
+    UNFINISHED { code: "E6201", title: "the data folder is not restored yet", exit: Failed,
+        fix: ["quorate restore --take-over --data-dir <folder>  finishes it; add the --at of the other nodes",
+              "or repeat the quorate restore command; it keeps what it has fetched",
+              "to give the restore up, delete the folder"],
+        explanation: "A restore has begun in this folder and has not finished, or a standby follows a backup in it. Its groups \
+            may be incomplete or at different times, so the folder can be neither started nor formatted." }
+    TIME_NOT_RESTORED { code: "E6202", title: "the backup cannot restore this time", exit: Failed,
+        fix: ["quorate cold ls --cold <address>  lists the times that can be restored"],
+        explanation: "A time can be restored if the store has a moment at or after it, and for every group a state before \
+            it and the log in between. The time is older than the retention, is newer than the last moment, or lies in a \
+            gap. A cluster stores moments only from level 5 on, which quorate upgrade turns on." }
+    SAME_CLUSTER { code: "E6203", title: "a restored cluster needs a new number", exit: Usage,
+        fix: ["give --cluster a number that no cluster has had; certificates and clients then need that number"],
+        explanation: "The restored cluster lacks the last writes of the old one, and nodes of the old one may still run. The \
+            number is what keeps nodes, clients and other regions from mistaking one of them for the other." }
+    OTHER_BACKUP { code: "E6204", title: "the store has the backup of another cluster", exit: Failed,
+        fix: ["check the address in --from; quorate cold ls --cold <address>  shows whose backup a store has"],
+        explanation: "The cluster that made the backup is not the one that --from-cluster names. The restore has changed \
+            nothing. Each cluster has a folder or a prefix of its own, so the address is probably that of another one." }
+    OTHER_RESTORE { code: "E6205", title: "the data folder belongs to another restore", exit: Failed,
+        fix: ["repeat the command with the store and the --cores with which it began",
+              "or delete the folder, and begin again"],
+        explanation: "A repeated restore keeps the files that are in the folder. That is possible only for the backup of the \
+            same cluster and for the same number of cores. A copy of the store, another time and other nodes are allowed." }
+    ALREADY_RESTORED { code: "E6206", title: "the data folder is restored already", exit: Failed,
+        fix: ["quorate start --data-dir <folder>  runs the node",
+              "to restore another time, choose an empty folder"],
+        explanation: "The restore of this folder has finished, and its node may have taken writes since. A restore never \
+            deletes such data. All nodes of the cluster must have been restored to the time that the message names." }
+    NO_STANDBY { code: "E6207", title: "the data folder holds no standby", exit: Failed,
+        fix: ["check --data-dir, and which disk is mounted there",
+              "without a standby, restore with --from, --cluster, --node and --nodes"],
+        explanation: "A take-over continues from what quorate restore --follow or an interrupted restore has left in the \
+            folder, and reads its settings there. This folder is missing or empty, so nothing was done." }
+    REPLAY_DIFFERS { code: "E6208", title: "the replayed log does not give the state that the cluster had", exit: Unhealthy,
+        fix: ["restore into an empty folder with the version of Quorate that the cluster ran",
+              "quorate cold verify --cold <address> --replay  checks the backup; an earlier --at may work"],
+        explanation: "Each moment records the digest of every group, and the restore compares its own result with it. The \
+            folder may have followed another cluster with the same number, or a node or this machine has computed wrongly. \
+            The folder cannot be started." }
+}
