@@ -153,6 +153,16 @@ impl Bank {
                 let body = [head.as_bytes(), self.plain().as_bytes()].concat();
                 self.apply(op::RESERVE, &body);
             }
+            // A payment between regions, under a number that is never used up.
+            6 => {
+                let (mut head, mut post) = (Reserve::new_zeroed(), Resolve::new_zeroed());
+                head.number = number(1, 2, self.index as u32, 0).into();
+                (head.first_group, head.events) = ((1 << 32).into(), 1.into());
+                (post.number, post.posts) = (head.number, 1.into());
+                let body = [head.as_bytes(), self.plain().as_bytes()].concat();
+                self.apply(op::RESERVE, &body);
+                self.apply(op::RESOLVE, post.as_bytes());
+            }
             5 => {
                 let resolve = self.resolve();
                 self.apply(op::RESOLVE, resolve.as_bytes());
