@@ -29,7 +29,7 @@ use self::marker::Marker;
 pub use self::report::{Obstacle, Report};
 use crate::catalog::newest_moment;
 use crate::moment::{Moment, Source, StoredMoment};
-use crate::ownership::{ClaimError, claim};
+use crate::ownership::claim;
 use crate::retention::thin_moments;
 use crate::runner::{Port, Store};
 
@@ -136,24 +136,15 @@ async fn prepare(shared: &Shared<'_>, marker: &mut Marker<'_>) -> Result<(), Obs
     let Shared {
         store, settings, ..
     } = shared;
-    let newest = newest_moment(store, u64::MAX).await;
-    if let Ok(Some(time)) = newest {
+    marker.read_all().await?;
+    let claimed = claim(store, settings.source.cluster).await;
+    claimed.map_err(|error| Obstacle::Store(error.to_string()))?;
+    if let Some(time) = newest_moment(store, u64::MAX).await? {
         let age = store.wall().saturating_sub(time);
         shared.report(|report| {
-            let complete_at = i128::from(store.now()) - i128::from(age);
-            report.complete_at.get_or_insert(complete_at);
+            report.complete(i128::from(store.now()) - i128::from(age));
             report.newest = Some(time);
         });
-    }
-    marker.read_all().await?;
-    if let Err(error) = claim(store, settings.source.cluster).await {
-        // The moments of another cluster are no backup of this one.
-        if matches!(error, ClaimError::Foreign { .. }) {
-            shared.report(|report| *report = Report::default());
-        }
-        return Err(Obstacle::Store(error.to_string()));
-    }
-    if let Some(time) = newest? {
         let moment = match StoredMoment::get(store, time).await {
             Err(error) if !error.is_loss() && !error.is_of_keys() => return Err(error.into()),
             moment => moment.ok(),
