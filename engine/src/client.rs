@@ -11,6 +11,7 @@
 pub mod discovery;
 pub mod log_reader;
 pub mod members;
+mod pipeline;
 pub(crate) mod search;
 mod slow_reads;
 

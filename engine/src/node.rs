@@ -36,6 +36,7 @@ use crate::runtime::driver::{Build, CoreConfig};
 use crate::service::gateway::Gateway;
 use crate::service::gateway::counters::Counters;
 use crate::storage::folder::Folder;
+use crate::telemetry::backup::BackupAge;
 use crate::telemetry::notices::{NoticeWriter, Notices, Severity};
 
 /// A running node. Dropping it stops it; `stop` and `wait` also return how it ended.
@@ -62,6 +63,7 @@ impl Node {
             security: Security::default(),
             monitor: None,
             cold_keys: None,
+            backup: None,
         }
     }
 
@@ -97,6 +99,7 @@ impl Node {
             addresses: Addresses::default(),
             security: Security::default(),
             counters: Arc::default(),
+            backup: None,
             writer,
         };
         start.begin(|folder, _, core| build(folder, core))
@@ -168,6 +171,7 @@ struct Start<'a> {
     addresses: Addresses,
     security: Security,
     counters: Arc<Counters>,
+    backup: Option<BackupAge>,
     writer: NoticeWriter,
 }
 
@@ -182,6 +186,7 @@ impl Start<'_> {
             addresses,
             security,
             counters,
+            backup,
             writer,
         } = self;
         descriptors::raise_limit();
@@ -194,7 +199,8 @@ impl Start<'_> {
         security.check(dir, layout, node)?;
         tell_start(&notices, layout, listen, options, dir);
         let gateway = options.tigerbeetle.as_ref();
-        let report = Report::new(&security, layout, listen, gateway, &counters);
+        let mut report = Report::new(&security, layout, listen, gateway, &counters);
+        report.backup = backup;
         report.tell(&notices);
         let lookup = look_up(&addresses, node, notices)?;
         let (cpus, claims) = cpus::choose(layout, node, options, dir)?;

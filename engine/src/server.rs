@@ -1,9 +1,9 @@
 //! The complete ledger server, as `quorate start` runs it.
 //!
 //! A server consists of a node whose groups are ledgers with client sessions, the gateway for
-//! TigerBeetle's clients, the port for other regions, and the resolver that ends abandoned
-//! cross-group transactions. It restarts its node after an error that a restart repairs, such as a
-//! damaged file that peers can replace.
+//! TigerBeetle's clients, the port for other regions, the resolver that ends abandoned cross-group
+//! transactions, and the maker of the backup's moments. It restarts its node after an error that a
+//! restart repairs, such as a damaged file that peers can replace.
 
 mod builder;
 mod ledgers;

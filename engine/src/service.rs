@@ -4,6 +4,7 @@
 pub mod changes;
 pub mod gateway;
 pub mod ledger_client;
+pub(crate) mod moments;
 pub mod prefault;
 pub mod region;
 pub mod resolver;

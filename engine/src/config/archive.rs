@@ -6,6 +6,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cold::offload::Policy;
 use shard::sealed_segments::History;
 
 use crate::config::size::ByteSize;
@@ -37,6 +38,16 @@ pub enum Retention {
     Expire(Duration),
     /// Kept for this long, and locked against deletion.
     Lock(Duration),
+}
+
+impl Retention {
+    pub(crate) const fn policy(self) -> Policy {
+        match self {
+            Self::Keep => Policy::Keep,
+            Self::Expire(stay) => Policy::Expire(stay.as_secs()),
+            Self::Lock(stay) => Policy::Lock(stay.as_secs()),
+        }
+    }
 }
 
 /// How entries that are truncated from the log are archived.

@@ -20,6 +20,7 @@ use crate::runtime::driver::slice;
 use crate::service::gateway::counters::Counters;
 use crate::storage::keys::{NodeEncryption, forbid_core_dumps, read_cold_keys};
 use crate::storage::offload_thread::OffloadThread;
+use crate::telemetry::backup::BackupAge;
 use crate::telemetry::notices::NoticeWriter;
 
 /// The settings with which a [`Node`] is started. [`Node::builder`] creates it.
@@ -33,7 +34,9 @@ pub struct NodeBuilder {
     pub(crate) security: Security,
     pub(super) monitor: Option<Monitor>,
     /// The keys of the object store, once they have been read.
-    pub(super) cold_keys: Option<FileKeeper>,
+    pub(crate) cold_keys: Option<FileKeeper>,
+    /// The age of the backup, which the node's status shows.
+    pub(crate) backup: Option<BackupAge>,
 }
 
 impl NodeBuilder {
@@ -89,6 +92,7 @@ impl NodeBuilder {
             security,
             monitor,
             cold_keys,
+            backup,
         } = self.with_cold_keys()?;
         let (dir, options, monitor) = (&dir, &options, monitor.as_ref());
         let failed = |source| EngineError::Start { core: 0, source };
@@ -115,6 +119,7 @@ impl NodeBuilder {
             addresses,
             security,
             counters: Arc::clone(&counters),
+            backup,
             writer,
         };
         let node = start.begin(|folder, (lookup, addresses, report), core| Host {

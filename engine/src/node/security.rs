@@ -28,6 +28,7 @@ use crate::service::gateway::{GatewayOptions, GatewaySecurity};
 use crate::service::region::Region;
 use crate::service::region::abroad::Abroad;
 use crate::storage::keys::FolderKeys;
+use crate::telemetry::backup::BackupAge;
 use crate::telemetry::notices::{Notices, Severity};
 use crate::telemetry::trouble::Trouble;
 
@@ -237,6 +238,7 @@ pub(crate) struct Report {
     gateway: Option<Arc<Counters>>,
     /// The digest of the map, which stays the same as long as the node runs.
     map: Option<String>,
+    pub(super) backup: Option<BackupAge>,
 }
 
 impl Report {
@@ -267,6 +269,7 @@ impl Report {
             nodes: layout.nodes.iter().map(|node| node.id).max().unwrap_or(1),
             gateway: gateway.map(|_| Arc::clone(counters)),
             map: (security.region.as_ref()).map(|region| format!("{:016x}", region.map().digest())),
+            backup: None,
         }
     }
 
@@ -286,11 +289,12 @@ impl Report {
         }
     }
 
-    /// Returns whether this report has any content. It has none without a gateway, security
-    /// settings or open ports.
+    /// Returns whether this report has any content. It has none without a gateway, a backup,
+    /// security settings or open ports.
     pub(crate) fn has_news(&self) -> bool {
         let has_security = self.security.tls.is_some() || self.security.region.is_some();
         self.gateway.is_some()
+            || self.backup.is_some()
             || has_security
             || self.security.keys.is_some()
             || !self.open.is_empty()
@@ -315,6 +319,9 @@ impl Report {
         }
         if let Some(keys) = &self.security.keys {
             told["keys"] = json!({ "clear_records": keys.has_clear_records() });
+        }
+        if let Some(backup) = &self.backup {
+            told["backup"] = backup.to_json(SystemClock.now());
         }
         if let Some(map) = &self.map {
             told["map"] = json!(map);

@@ -1,10 +1,14 @@
 //! The builder of a server, and the loop that restarts its node after a repairable error.
 
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
+use std::time::Duration;
 use std::{fmt, io, thread};
 
+use crate::config::archive::ColdOptions;
+use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
 use crate::config::losses::Losses;
 use crate::config::size::ByteSize;
@@ -16,11 +20,13 @@ use crate::node::{Node, NodeBuilder};
 use crate::server::ledgers::Memory;
 use crate::server::{Server, ServerStopper};
 use crate::service::gateway::{Gateway, with_sessions};
+use crate::service::moments::{MomentThread, Moments};
 use crate::service::region::peering_port::PeeringPort;
 use crate::service::resolver::TransactionResolver;
 use crate::service::spill;
 use crate::storage::folder::{Folder, FormatOptions};
 use crate::storage::keys::{KeysError, Provider};
+use crate::telemetry::backup::BackupAge;
 use crate::telemetry::notices::TARGET;
 
 /// The settings with which a [`Server`] is started. [`Server::builder`] creates it.
@@ -31,11 +37,16 @@ pub struct ServerBuilder {
     node: NodeBuilder,
     format: Option<FormatOptions>,
     memory: Memory,
+    cold_every: Duration,
     monitor: Box<dyn FnMut() -> Option<Monitor> + Send>,
     stopper: ServerStopper,
 }
 
 impl ServerBuilder {
+    /// The shortest and the longest time that [`Self::cold_every`] sets.
+    pub const COLD_EVERY: RangeInclusive<Duration> =
+        Duration::from_millis(10)..=Duration::from_secs(3_600);
+
     pub(super) fn new(dir: PathBuf) -> Self {
         let options = Options {
             io: Io::detect(),
@@ -45,6 +56,7 @@ impl ServerBuilder {
             node: Node::builder(dir).options(options),
             format: None,
             memory: Memory::default(),
+            cold_every: Duration::from_secs(2),
             monitor: Box::new(|| None),
             stopper: ServerStopper::default(),
         }
@@ -105,6 +117,13 @@ impl ServerBuilder {
     pub fn accounts_in(mut self, folder: &Path) -> io::Result<Self> {
         self.memory.accounts = Some(spill::source(folder)?);
         Ok(self)
+    }
+
+    /// Sets the time between two moments of the backup, which a server with an object store makes
+    /// while the ledger changes. A time outside [`Self::COLD_EVERY`] counts as the nearer end.
+    pub fn cold_every(mut self, every: Duration) -> Self {
+        self.cold_every = every.clamp(*Self::COLD_EVERY.start(), *Self::COLD_EVERY.end());
+        self
     }
 
     /// Sends the node's reports and events to a monitor. The function is called before every start
@@ -169,10 +188,14 @@ impl ServerBuilder {
     /// Runs the node and its services until they are stopped or fail permanently.
     fn run(mut self, started: impl Fn(&Node)) -> Result<(), EngineError> {
         let folder = self.open_folder()?;
-        let new_ledger = self.memory.ledgers(&folder, &self.node.options);
+        let new_ledger = std::mem::take(&mut self.memory).ledgers(&folder, &self.node.options);
         drop(folder);
         self.node = self.node.with_cold_keys()?;
+        let every_ns = self.cold_every.as_nanos() as u64;
         loop {
+            self.node.backup = self
+                .cold()
+                .map(|_| BackupAge::new(every_ns, SystemClock.now()));
             let (builder, new_ledger) = (
                 self.node.clone().monitor((self.monitor)()),
                 new_ledger.clone(),
@@ -192,9 +215,10 @@ impl ServerBuilder {
                 );
             }
             let services = start_services(&node, &self.node.security)?;
+            let moments = self.start_moments(&node, every_ns)?;
             started(&node);
             let result = node.wait();
-            drop(services);
+            drop((services, moments));
             let is_stopped = self.stopper.attach(None);
             match result {
                 Err(error) if error.is_repaired_by_restart() && !is_stopped => {
@@ -205,6 +229,31 @@ impl ServerBuilder {
                 result => return result,
             }
         }
+    }
+
+    fn cold(&self) -> Option<&ColdOptions> {
+        self.node.options.history.as_ref()?.cold.as_ref()
+    }
+
+    /// Starts the thread that makes the backup's moments, if the node has an object store.
+    fn start_moments(
+        &self,
+        node: &Node,
+        every_ns: u64,
+    ) -> Result<Option<MomentThread>, EngineError> {
+        let moments =
+            (self.cold().cloned().zip(self.node.backup.clone())).map(|(cold, age)| Moments {
+                layout: node.layout().clone(),
+                node: node.id(),
+                tls: self.node.security.tls().cloned(),
+                cold,
+                cold_keys: self.node.cold_keys.clone(),
+                folder_keys: self.node.security.keys().cloned(),
+                every_ns,
+                age,
+            });
+        let thread = moments.map(Moments::start).transpose();
+        thread.map_err(|source| EngineError::Start { core: 0, source })
     }
 
     fn open_folder(&self) -> Result<Folder, EngineError> {

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::text::render;
 use self::troubles::Finding;
+use crate::backup::Backup;
 use crate::kinds;
 use crate::summary::{Summary, Trouble};
 
@@ -179,6 +180,9 @@ pub struct Cluster {
     groups: u64,
     groups_without_leader: Vec<u64>,
     leaders: BTreeMap<u32, u64>,
+    /// The age of the backup, or `None` if no node that answers has an object store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup: Option<Backup>,
     /// All troubles, with failures before warnings.
     troubles: Vec<Finding>,
 }
@@ -288,8 +292,14 @@ pub fn judge(answers: &[Answered]) -> Cluster {
         groups: total,
         groups_without_leader: without,
         leaders,
+        backup: backup(answers),
         troubles,
     }
+}
+
+fn backup(answers: &[Answered]) -> Option<Backup> {
+    let pages = answers.iter().flat_map(|(_, answer)| answer).flatten();
+    Backup::best(pages.filter_map(|page| Backup::of(page.beside.as_ref()?)))
 }
 
 /// Returns the term and the node of each group's newest leader.

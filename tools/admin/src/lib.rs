@@ -9,6 +9,7 @@
 //! node.
 
 pub mod access;
+mod backup;
 pub mod cluster;
 mod console;
 pub mod events;

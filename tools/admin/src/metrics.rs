@@ -66,6 +66,7 @@ const METRICS: &[Metric] = &[
     ("quorate_connections_refused_total", "", "Connections that the cores have refused", |w, s| s.one(w.reading.counters.connections_refused)),
     ("quorate_gateway_connections", "", "Open connections of TigerBeetle clients", |w, s| s.maybe(w.reading.gateway["connections"].as_u64())),
     ("quorate_gateway_evictions_total", "", "Sessions of TigerBeetle clients that were evicted", |w, s| s.maybe(w.reading.gateway["evictions"].as_u64())),
+    ("quorate_backup_age_seconds", "", "Period of changes that a restore could lose; every node with an object store reports it", |w, s| s.maybe(w.reading.backup.as_ref().map(|backup| seconds(backup.age_ns)))),
     ("quorate_store_requests_total", "", "Requests sent to the object store", |w, s| s.one(w.reading.counters.store_requests)),
     ("quorate_store_jobs_failed_total", "", "Object store jobs that failed and will be retried", |w, s| s.one(w.reading.counters.store_jobs_failed)),
     ("quorate_store_sent_bytes_total", "", "Bytes uploaded to the object store", |w, s| s.one(w.reading.counters.store_sent_bytes)),

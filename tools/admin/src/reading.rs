@@ -9,6 +9,7 @@ use rustix::process::{Resource, getrlimit};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::backup::Backup;
 use crate::histogram::{self, Stages};
 use crate::metrics::open_files;
 use crate::summary::Trouble;
@@ -35,6 +36,8 @@ pub(crate) struct Reading {
     #[serde(skip)]
     pub(crate) files_fail: bool,
     pub(crate) counters: Counters,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) backup: Option<Backup>,
     #[serde(skip)]
     pub(crate) stages: Stages,
     /// The troubles that the engine has reported.
@@ -172,6 +175,9 @@ impl Reading {
         reading
             .troubles
             .extend(Vec::<Trouble>::deserialize(&network["troubles"]).unwrap_or_default());
+        reading.backup = Backup::of(&network);
+        let of_backup = reading.backup.as_ref().and_then(|it| it.trouble.clone());
+        reading.troubles.extend(of_backup);
         reading.gateway = network["tigerbeetle"].clone();
         reading.mappings_max = std::fs::read_to_string("/proc/sys/vm/max_map_count")
             .ok()

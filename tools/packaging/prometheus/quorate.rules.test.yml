@@ -102,6 +102,19 @@ tests:
       - { eval_time: 46m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateStoreFails"}', value: 1 }] }
   - interval: 1m
     input_series:
+      - { series: 'quorate_troubles{what="backup_old"}', values: 0x30 1x30 }
+    promql_expr_test:
+      - { eval_time: 35m, expr: *firing, exp_samples: [] }
+      - { eval_time: 36m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateBackupOld"}', value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_troubles{what="backup_old",instance="a"}', values: 0x30 2x1 stale }
+      - { series: 'quorate_troubles{what="backup_old",instance="b"}', values: 0x30 2x30 }
+    promql_expr_test:
+      - { eval_time: 32m, expr: *firing, exp_samples: [] }
+      - { eval_time: 33m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateBackupStopped"}', value: 1 }] }
+  - interval: 1m
+    input_series:
       - { series: 'quorate_stage_seconds_bucket{stage="log_write",le="0.1"}', values: 0+100x30 3090+90x30 }
       - { series: 'quorate_stage_seconds_bucket{stage="log_write",le="0.25"}', values: 0+100x61 }
       - { series: 'quorate_stage_seconds_bucket{stage="log_write",le="+Inf"}', values: 0+100x61 }

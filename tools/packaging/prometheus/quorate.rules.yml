@@ -96,6 +96,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write to the object store"
           description: quorate status shows the last error. Writes stop when the log is full.
+      - alert: QuorateBackupOld
+        expr: max by (cluster) (quorate_troubles{what="backup_old"}) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The backup of cluster {{ $labels.cluster }} lags, or is not turned on"
+          description: quorate status says whether the store, a group or the level is the cause.
+      - alert: QuorateBackupStopped
+        expr: max by (cluster) (quorate_troubles{what="backup_old"}) == 2
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "The backup of cluster {{ $labels.cluster }} has stopped"
+          description: A disaster would lose the last quorate_backup_age_seconds. quorate status says why.
       - alert: QuorateDiskSlow
         expr: histogram_quantile(0.99, rate(quorate_stage_seconds_bucket{stage="log_write"}[5m])) > 0.1
         for: 10m

@@ -151,6 +151,11 @@ pub(crate) struct Arguments {
     #[arg(long, requires = "cold", value_name = "CLASS", default_value = "keep", value_parser = stay)]
     pub(crate) cold_retention: Retention,
 
+    /// Interval at which the backup gets a new moment while the ledger changes. A disaster loses
+    /// about this much, plus the time of an upload
+    #[arg(long, requires = "cold", value_name = "TIME", default_value = "2s", value_parser = cold_every)]
+    pub(crate) cold_every: Duration,
+
     /// Memory for caching segments from the object store, for clients that read the history
     #[arg(long, requires = "cold", value_name = "SIZE", default_value = "256MiB")]
     pub(crate) cold_cache: ByteSize,
@@ -295,6 +300,7 @@ fn builder(arguments: &Arguments, builder: ServerBuilder) -> Result<Prepared, Fa
         .security(security.clone())
         .addresses(addresses(arguments))
         .losses(losses)
+        .cold_every(arguments.cold_every)
         .transfer_memory(arguments.transfer_memory)
         .reserve_transfers(arguments.reserve_transfers);
     Ok((builder, options, security))
@@ -345,6 +351,12 @@ fn serve(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let result = server.inspect(|_| admin.serves()).and_then(Server::wait);
     result.map_err(|error| refusal::of_engine(&error, &place))?;
     Ok(Answer::done(ended(output)))
+}
+
+fn cold_every(text: &str) -> Result<Duration, String> {
+    let every = Some(parse_positive_duration(text)?);
+    let every = every.filter(|every| ServerBuilder::COLD_EVERY.contains(every));
+    every.ok_or_else(|| "expected a time from 10ms to 1h".to_owned())
 }
 
 /// Returns the output for a node that was stopped on request.

@@ -27,6 +27,7 @@ cold file://BASE/cold file://BASE/other
 cold_keys cold.keys ./cold.keys
 cold_compression lz4 zstd
 cold_retention expire:9 keep
+cold_every 3s 4s
 cold_cache 1MiB 2MiB
 cold_chores_every 2h 3h
 cold_grace 2d 3d

@@ -44,6 +44,7 @@ kinds! {
     REPLICA_DAMAGED = "replica_damaged", Engine, "A replica lost data";
     REGION_WENT_BACK = "region_went_back", Engine, "Another region has lost payments";
     TRANSACTION_STUCK = "transaction_stuck", Engine, "Money stays reserved for another region";
+    BACKUP_OLD = "backup_old", Everybody, "The backup is old";
     CERTIFICATE_ENDS = "certificate_ends", Engine, "A certificate or its authority expires soon";
     CERTIFICATE_NOT_TAKEN = "certificate_not_taken", Engine, "New certificate files do not match";
     DISK_FILLS = "disk_fills", Watch, "A disk is 90 % full, or full in 30 days";

@@ -39,6 +39,9 @@ pub fn render(cluster: &Cluster, has_load: bool) -> String {
         cluster.groups,
         cluster.groups_without_leader.len()
     ));
+    if let Some(backup) = &cluster.backup {
+        line(format!("backup    {backup}"));
+    }
     for node in &cluster.nodes {
         let name = node.node.map_or("?".to_owned(), |id| id.to_string());
         let led = node

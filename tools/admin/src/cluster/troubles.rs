@@ -115,6 +115,8 @@ pub(super) fn find(
     }
     let lost = survivor::advice(pages(), members).into_iter();
     found.extend(lost.map(|(text, fix)| Finding::failure(None, kinds::QUORUM_LOST, text, &fix)));
+    let of_backup = super::backup(answers).and_then(|backup| backup.trouble);
+    found.extend(of_backup.map(|trouble| Finding::new(None, trouble)));
     found.extend(of_maps(answers));
     for (_, answer) in answers {
         let Ok(pages) = answer else { continue };

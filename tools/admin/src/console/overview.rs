@@ -1,5 +1,5 @@
-//! The console's first page: four key figures, the nodes and their map, the stages of a write, and
-//! the latest events.
+//! The console's first page: four key figures, the backup, the nodes and their map, the stages of a
+//! write, and the latest events.
 
 use engine::monitor::Stage;
 use log::Level;
@@ -16,6 +16,9 @@ pub(super) fn page(view: &View<'_>) -> Markup {
     let events = details::lines(&events::recent(Level::Info, 0, 5));
     html! {
         (tiles(view))
+        @if let Some(backup) = &view.watch.reading.backup {
+            section.card { h2 { "Backup" } p.soft { (backup) } }
+        }
         div.pair {
             (card("Locations of the nodes", &html! { small { "with round trips" } }, &map::render(view)))
             (card("Nodes", &led, &nodes(view)))

@@ -1,0 +1,223 @@
+//! The thread that runs the moment maker while its node leads group 0, and otherwise follows the
+//! backup's age.
+//!
+//! The maker reaches the groups as an ordinary client, through a second thread. Each period of
+//! leadership has a maker and a connection to the store of its own.
+
+use std::cell::RefCell;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use backup::maker::{Groups, Obstacle, Report, Settings, make_moments};
+use backup::moment::Source;
+use backup::runner::Runner;
+use bytes::Bytes;
+use cold::key::{FileKeeper, KeyKeeper};
+use cold::location::Location;
+use cold::store::remote::Remote;
+use ledger::instruction::operation::GET_MARKS;
+use ledger::mark::Marks;
+use raft::ids::{NodeId, Time};
+use raft::levels::BACKUP_LEVEL;
+use transaction::Ask;
+use zerocopy::FromBytes;
+
+use crate::client::Client;
+use crate::config::Layout;
+use crate::config::archive::ColdOptions;
+use crate::config::clock::SystemClock;
+use crate::network::tls::Tls;
+use crate::storage::keys::FolderKeys;
+use crate::telemetry::backup::BackupAge;
+use crate::telemetry::notices::TARGET;
+
+/// The time between two checks of who leads group 0.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// The time after which requests to groups are given up.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Everything that the thread needs.
+pub(crate) struct Moments {
+    pub(crate) layout: Layout,
+    pub(crate) node: NodeId,
+    pub(crate) tls: Option<Tls>,
+    pub(crate) cold: ColdOptions,
+    /// The keys of the store. Without them, the keys of the folder encrypt it, if there are any.
+    pub(crate) cold_keys: Option<FileKeeper>,
+    pub(crate) folder_keys: Option<FolderKeys>,
+    pub(crate) every_ns: u64,
+    pub(crate) age: BackupAge,
+}
+
+/// A handle to the thread. Dropping it waits until the thread has ended.
+pub(crate) struct MomentThread {
+    stop: Arc<AtomicBool>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Drop for MomentThread {
+    fn drop(&mut self) {
+        self.stop.store(true, Ordering::Release);
+        if let Some(thread) = self.thread.take() {
+            thread.thread().unpark();
+            // The panic was already printed, and there is nothing to undo.
+            let _ = thread.join();
+        }
+    }
+}
+
+/// Requests to groups, and their answers, each with its token.
+type Requests = Vec<(u64, Ask)>;
+type Answers = Vec<(u64, Option<Bytes>)>;
+
+impl Moments {
+    pub(crate) fn start(self) -> io::Result<MomentThread> {
+        let stop = Arc::<AtomicBool>::default();
+        let (is_stopped, builder) = (Arc::clone(&stop), thread::Builder::new());
+        let thread = builder
+            .name("moments".to_owned())
+            .spawn(move || self.run(&is_stopped))?;
+        Ok(MomentThread {
+            stop,
+            thread: Some(thread),
+        })
+    }
+
+    fn run(&self, stop: &AtomicBool) {
+        let mut client = self.client();
+        while !stop.load(Ordering::Acquire) {
+            match self.leader(&mut client) {
+                Err(obstacle) => self.age.hindered(&obstacle),
+                Ok(leader) if leader != self.node => {
+                    let status = client.status_of(leader);
+                    self.age.heard(leader, status.as_ref(), SystemClock.now());
+                }
+                Ok(_) => {
+                    if let Err(error) = self.lead(&mut client, stop) {
+                        self.age.hindered(&Obstacle::Store(error.to_string()));
+                    }
+                }
+            }
+            if !stop.load(Ordering::Acquire) {
+                thread::park_timeout(LOOK_EVERY);
+            }
+        }
+    }
+
+    fn client(&self) -> Client {
+        let identity = u128::from(SystemClock.wall()) << 64 | u128::from(self.node.0);
+        let client = Client::new(self.layout.clone(), identity);
+        self.tls.iter().cloned().fold(client, Client::with_tls)
+    }
+
+    /// Returns the leader of group 0 as this node knows it, if the group is at the backup's level.
+    fn leader(&self, client: &mut Client) -> Result<NodeId, Obstacle> {
+        let ask = Ask {
+            group: 0,
+            operation: GET_MARKS,
+            body: Vec::new(),
+        };
+        let (reply, leader) = client
+            .read_with_leader(self.node, &ask)
+            .ok_or(Obstacle::Silent(0))?;
+        let leader = leader.ok_or(Obstacle::Silent(0))?;
+        match Marks::read_from_bytes(&reply) {
+            Ok(marks) if marks.level >= u64::from(BACKUP_LEVEL) => Ok(leader),
+            _ => Err(Obstacle::Level(0)),
+        }
+    }
+
+    /// Makes moments until the node stops, or another node leads group 0.
+    fn lead(&self, client: &mut Client, stop: &AtomicBool) -> io::Result<()> {
+        let (mut runner, groups) = (self.open_store()?, Groups::default());
+        let (store, (asks, answers)) = (runner.store(), self.start_asking()?);
+        let told = RefCell::new(None);
+        let on_report = |report: &Report| {
+            self.age.made(report, Time(store.now()));
+            if told.replace(report.thinning_error.clone()) != report.thinning_error
+                && let Some(error) = &report.thinning_error
+            {
+                log::warn!(target: TARGET, "old moments were not removed from the store: {error}");
+            }
+        };
+        let mut maker = pin!(make_moments(
+            &store,
+            groups.clone(),
+            self.settings(),
+            on_report
+        ));
+        let mut look_at = 0;
+        while !stop.load(Ordering::Acquire) {
+            if SystemClock.now().0 >= look_at {
+                // A busy core may miss one question, and that must not end the maker.
+                if self.leader(client).is_ok_and(|leader| leader != self.node) {
+                    break;
+                }
+                look_at = SystemClock.now().0 + LOOK_EVERY.as_nanos() as u64;
+            }
+            for (token, answer) in answers.try_iter().flatten() {
+                groups.answer(token, answer);
+            }
+            let _pending = runner.poll(maker.as_mut(), SystemClock.now().0, SystemClock.wall());
+            let requests = Vec::from_iter(std::iter::from_fn(|| groups.next_request()));
+            if !requests.is_empty() {
+                asks.send(requests).map_err(io::Error::other)?;
+            }
+            let until = runner.wake_at().map_or(look_at, |at| at.min(look_at));
+            thread::park_timeout(Duration::from_nanos(
+                until.saturating_sub(SystemClock.now().0),
+            ));
+        }
+        Ok(())
+    }
+
+    fn settings(&self) -> Settings {
+        let (mut source, layout) = (Source::default(), &self.layout);
+        (source.cluster, source.cores) = (layout.cluster, layout.cores.into());
+        source.accounts_max = layout.limits.accounts_max;
+        source.transfers_max = layout.limits.transfers_max;
+        let mut settings = Settings::new(source, layout.groups);
+        (settings.every, settings.policy) = (self.every_ns, self.cold.stay.policy());
+        settings.thin_every = u64::try_from(self.cold.chores_every.as_nanos()).unwrap_or(u64::MAX);
+        settings
+    }
+
+    fn open_store(&self) -> io::Result<Runner<Remote>> {
+        let keeper: Option<Box<dyn KeyKeeper>> = match (&self.cold_keys, &self.folder_keys) {
+            (Some(keys), _) => Some(Box::new(keys.clone())),
+            (None, Some(keys)) => Some(Box::new(keys.provider())),
+            (None, None) => None,
+        };
+        let location: Location = self.cold.address.parse().map_err(io::Error::other)?;
+        let (is_encrypted, this) = (keeper.is_some(), thread::current());
+        let store = Remote::open(&location, keeper, Arc::new(move || this.unpark()));
+        Ok(Runner::new(store.map_err(io::Error::other)?, is_encrypted))
+    }
+
+    /// Starts the thread that sends requests to the groups. It ends when the channels are dropped.
+    fn start_asking(&self) -> io::Result<(Sender<Requests>, Receiver<Answers>)> {
+        let ((asks, inbox), (outbox, answers)) = (channel::<Requests>(), channel());
+        let (mut client, maker) = (self.client(), thread::current());
+        client.set_patience(PATIENCE);
+        let serve = move || {
+            while let Ok(first) = inbox.recv() {
+                let all = first.into_iter().chain(inbox.try_iter().flatten());
+                let (tokens, asks): (Vec<u64>, Vec<Ask>) = all.unzip();
+                let answers = tokens.into_iter().zip(client.request_all(&asks));
+                if outbox.send(answers.collect()).is_err() {
+                    break;
+                }
+                maker.unpark();
+            }
+        };
+        thread::Builder::new()
+            .name("moment-marks".to_owned())
+            .spawn(serve)?;
+        Ok((asks, answers))
+    }
+}

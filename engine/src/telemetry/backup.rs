@@ -1,0 +1,216 @@
+//! The age of the backup, as one node knows it, and the trouble that a high age is.
+//!
+//! The node that makes the moments measures the age. The others copy it from that node's status, and
+//! let it grow while they cannot. So every node has the figure, and a new leader continues from it.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use backup::maker::{Obstacle, Report};
+use raft::ids::{NodeId, Time};
+use serde_json::{Value, json};
+use shard::metrics::kinds;
+
+use crate::telemetry::trouble::Trouble;
+
+const SECOND: u64 = 1_000_000_000;
+/// An age is a warning from this many periods on, but never below `OLD_NS_MIN`.
+const OLD_PERIODS: u64 = 5;
+const OLD_NS_MIN: u64 = 10 * SECOND;
+/// The factor by which a warning's age grows before it is a failure.
+const FAILURE_FACTOR: u64 = 6;
+
+/// The name of the cause for which a cluster has no backup, although nothing has failed.
+const LEVEL: &str = "level";
+
+/// A handle to a node's knowledge of the backup. Clones share it.
+#[derive(Clone, Debug)]
+pub(crate) struct BackupAge(Arc<Mutex<Known>>);
+
+#[derive(Debug)]
+struct Known {
+    started: Time,
+    old_ns: u64,
+    /// The monotonic time before which the newest moment has every change. Without a moment, it is
+    /// the time since which one is awaited.
+    complete_at: i128,
+    newest: Option<u64>,
+    is_maker: bool,
+    /// The name and the description of the reason why the next moment is awaited.
+    cause: Option<(String, String)>,
+}
+
+impl BackupAge {
+    /// Creates the knowledge of a node that has just started, given the period of moments.
+    pub(crate) fn new(every_ns: u64, now: Time) -> Self {
+        Self(Arc::new(Mutex::new(Known {
+            started: now,
+            old_ns: every_ns.saturating_mul(OLD_PERIODS).max(OLD_NS_MIN),
+            complete_at: now.0.into(),
+            newest: None,
+            is_maker: false,
+            cause: None,
+        })))
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records a report of this node's own moment maker.
+    pub(crate) fn made(&self, report: &Report, now: Time) {
+        let mut known = self.known();
+        if let Some(age) = report.age(now.0) {
+            let complete_at = i128::from(now.0) - i128::from(age);
+            // A new maker knows only the moment's time, and not for how long it had everything.
+            known.complete_at = match known.newest {
+                Some(_) => known.complete_at.max(complete_at),
+                None => complete_at,
+            };
+            known.newest = report.newest;
+        }
+        (known.is_maker, known.cause) = (true, report.obstacle().map(cause_of));
+    }
+
+    /// Records that this node cannot start a moment maker.
+    pub(crate) fn hindered(&self, obstacle: &Obstacle) {
+        let mut known = self.known();
+        (known.is_maker, known.cause) = (false, Some(cause_of(obstacle)));
+    }
+
+    /// Records the status of the other node that leads group 0, or `None` if it has not answered.
+    pub(crate) fn heard(&self, leader: NodeId, status: Option<&Value>, now: Time) {
+        let (mut known, told) = (
+            self.known(),
+            status.map(|status| &status["beside"]["backup"]),
+        );
+        let leader = |text| {
+            Some((
+                "leader".to_owned(),
+                format!("node {leader} leads group 0 {text}"),
+            ))
+        };
+        known.is_maker = false;
+        known.cause = match told {
+            None => leader("and does not answer"),
+            Some(Value::Null) => leader("and has no --cold"),
+            Some(told) => {
+                let newest = told["newest_ns"].as_u64();
+                if let Some(age) = told["age_ns"].as_u64()
+                    && (newest.is_some() || known.newest.is_none())
+                {
+                    (known.complete_at, known.newest) =
+                        (i128::from(now.0) - i128::from(age), newest);
+                }
+                let text = |name: &str| told[name].as_str().map(str::to_owned);
+                text("waits_for").zip(text("cause"))
+            }
+        };
+    }
+
+    /// Returns the node's part `backup` of its status.
+    pub(crate) fn to_json(&self, now: Time) -> Value {
+        let known = self.known();
+        let age = u64::try_from(i128::from(now.0) - known.complete_at).unwrap_or(0);
+        let (waits_for, cause) = known.cause.clone().unzip();
+        json!({
+            "age_ns": age,
+            "newest_ns": known.newest,
+            "is_maker": known.is_maker,
+            "waits_for": waits_for,
+            "cause": cause,
+            "trouble": known.trouble(age, now).as_ref().map(Trouble::to_json),
+        })
+    }
+}
+
+impl Known {
+    fn trouble(&self, age: u64, now: Time) -> Option<Trouble> {
+        // A cluster that was stopped needs a moment to catch up.
+        if age.min(now.since(self.started)) < self.old_ns {
+            return None;
+        }
+        let usual = ("store".to_owned(), "the store is slow".to_owned());
+        let (waits_for, cause) = self.cause.as_ref().unwrap_or(&usual);
+        let text = match self.newest {
+            Some(_) => format!("the backup lacks the last {} s: {cause}", age / SECOND),
+            None => format!("no moment of the backup is known: {cause}"),
+        };
+        let what_to_do = match waits_for.as_str() {
+            LEVEL => "run `quorate upgrade` when all nodes have this version",
+            "group" => "start the missing nodes, so that every group has a leader",
+            "leader" => "start every node with the same --cold, and check the network between them",
+            "time" => "set the clocks of the nodes, for example with NTP",
+            _ => {
+                "check the store, its credentials and the network; `quorate status` shows each node's last error"
+            }
+        };
+        Some(Trouble {
+            what: kinds::BACKUP_OLD,
+            is_failure: waits_for != LEVEL && age / FAILURE_FACTOR >= self.old_ns,
+            text,
+            what_to_do: what_to_do.to_owned(),
+        })
+    }
+}
+
+fn cause_of(obstacle: &Obstacle) -> (String, String) {
+    let name = match obstacle {
+        Obstacle::Level(_) => LEVEL,
+        Obstacle::Silent(_) => "group",
+        Obstacle::Log(_) | Obstacle::State(_) => "upload",
+        Obstacle::Time(_) => "time",
+        _ => "store",
+    };
+    (name.to_owned(), obstacle.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn at(seconds: u64) -> Time {
+        Time(seconds * SECOND)
+    }
+
+    #[test]
+    fn a_cluster_that_never_made_a_moment_is_warned_and_then_fails_unless_its_level_is_low() {
+        let age = BackupAge::new(2 * SECOND, at(0));
+        let trouble = |seconds| age.to_json(at(seconds))["trouble"].clone();
+        age.hindered(&Obstacle::Silent(3));
+        assert_eq!(
+            [9, 10, 60].map(|it| trouble(it)["is_failure"].as_bool()),
+            [None, Some(false), Some(true)]
+        );
+        assert_eq!(
+            trouble(10)["text"],
+            "no moment of the backup is known: group 3 does not answer"
+        );
+        age.hindered(&Obstacle::Level(0));
+        assert_eq!(trouble(600)["is_failure"], false);
+        assert!(
+            trouble(600)["text"]
+                .to_string()
+                .contains("`quorate upgrade` turns the backup on")
+        );
+    }
+
+    #[test]
+    fn a_follower_copies_the_age_and_keeps_counting_when_it_takes_over() {
+        let age = BackupAge::new(2 * SECOND, at(0));
+        let told = json!({"beside": {"backup": {"age_ns": 3 * SECOND, "newest_ns": 77}}});
+        age.heard(NodeId(2), Some(&told), at(100));
+        assert_eq!(age.to_json(at(101))["age_ns"], 4 * SECOND);
+        age.heard(NodeId(3), Some(&json!({})), at(102));
+        assert_eq!(
+            age.to_json(at(117))["trouble"]["text"],
+            "the backup lacks the last 20 s: node 3 leads group 0 and has no --cold"
+        );
+        // Its own maker cannot read the store, and so knows no moment.
+        age.made(&Report::default(), at(118));
+        let shown = age.to_json(at(127));
+        assert_eq!(
+            (&shown["age_ns"], &shown["newest_ns"]),
+            (&json!(30 * SECOND), &json!(77))
+        );
+    }
+}

@@ -1,0 +1,69 @@
+//! The age of the backup, as the nodes report it and as `quorate status` and the console word it.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::SECOND;
+use crate::summary::Trouble;
+use crate::words::{display_nanos, lasting, timestamp};
+
+/// One node's knowledge of the backup.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct Backup {
+    /// The period of changes that a restore could lose. Without a moment, it is the time for which
+    /// one has been awaited.
+    pub(crate) age_ns: u64,
+    /// The time of the newest moment, in nanoseconds since the Unix epoch.
+    newest_ns: Option<u64>,
+    /// The kind and the description of the reason why the next moment is awaited.
+    waits_for: Option<String>,
+    cause: Option<String>,
+    #[serde(skip_serializing)]
+    is_maker: bool,
+    #[serde(skip_serializing)]
+    pub(crate) trouble: Option<Trouble>,
+}
+
+impl Backup {
+    /// Reads the backup from the status of a node's services. A node without a store has none.
+    pub(crate) fn of(beside: &Value) -> Option<Self> {
+        Self::deserialize(beside.get("backup")?).ok()
+    }
+
+    /// Returns the report with the latest news. A former maker that is cut off has older news than
+    /// the current one, and the other nodes have only copies.
+    pub(crate) fn best(reports: impl Iterator<Item = Self>) -> Option<Self> {
+        reports.max_by_key(|one| (one.newest_ns, one.is_maker, std::cmp::Reverse(one.age_ns)))
+    }
+}
+
+impl fmt::Display for Backup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let age = match self.age_ns / SECOND {
+            0..60 => display_nanos(self.age_ns),
+            seconds => lasting(seconds),
+        };
+        match (self.newest_ns, &self.cause) {
+            (Some(newest), _) => write!(f, "{age} behind, newest moment {}", timestamp(newest)),
+            (None, Some(cause)) => write!(f, "no moment yet: {cause}"),
+            (None, None) => f.write_str("no moment yet"),
+        }
+    }
+}
+
+#[test]
+fn the_report_of_the_current_maker_wins() {
+    let report = |newest_ns, is_maker, age_ns| Backup {
+        age_ns,
+        newest_ns,
+        is_maker,
+        ..Backup::default()
+    };
+    let (starting, former) = (report(None, false, 1), report(Some(5), true, 90));
+    let (follower, maker) = (report(Some(9), false, 2), report(Some(9), true, 3));
+    let best = Backup::best([starting, maker, former, follower].into_iter());
+    assert_eq!(best.map(|best| best.age_ns), Some(3));
+}
