@@ -1,6 +1,7 @@
 //! Tests the monitoring of real nodes: settings, log lines, the admin port, and the console's first
 //! page during failures.
 
+mod backup;
 mod every_setting;
 mod failures;
 mod port;

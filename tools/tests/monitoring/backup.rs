@@ -1,0 +1,98 @@
+//! Tests that status, console and metrics show the age of the backup.
+
+use super::*;
+use crate::processes::{addresses_of, client, create_accounts, until};
+
+const SETTINGS: &str = "cold_every = '200ms'\ncold = 'file://";
+
+fn status(layout: &Layout, output: &str) -> String {
+    let (cluster, addresses) = (CLUSTER.to_string(), addresses_of(layout));
+    let arguments = ["status", "--cluster", &cluster, "--addresses", &addresses];
+    run(quorate(&arguments).args(["--output", output])).1
+}
+
+/// Waits until the newest moment is after the present and the backup is young, by `read`.
+fn catches_up(mut read: impl FnMut() -> Value) {
+    let now = engine::clock::SystemClock.wall();
+    until("the backup has caught up", || {
+        let backup = read();
+        let is_young = backup["age_ns"]
+            .as_u64()
+            .is_some_and(|age| age < 5_000_000_000);
+        is_young && backup["newest_ns"].as_u64() >= Some(now)
+    });
+}
+
+#[test]
+fn the_age_is_small_until_the_store_fails_and_then_a_trouble() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let (layout, store) = (cluster(base.path(), 1, 1, 2), base.path().join("store"));
+    let node = Node::start(base.path(), 1, &format!("{SETTINGS}{}'", store.display()));
+    let (mut client, mut batches) = (client(&layout, 1), 0..);
+    create_accounts(&mut client);
+    let mut backup = || {
+        pay(&mut client, batches.next().expect("endless"));
+        let status: Value = serde_json::from_str(&status(&layout, "json")).unwrap_or_default();
+        status["backup"].clone()
+    };
+    catches_up(&mut backup);
+    assert!(status(&layout, "text").contains("s behind, newest moment 20"));
+    node.shows("/", &["Backup", "s behind, newest moment 20"]);
+    node.shows(
+        "/metrics",
+        &[
+            "quorate_troubles{what=\"backup_old\"} 0",
+            "\nquorate_backup_age_seconds ",
+        ],
+    );
+
+    let aside = base.path().join("aside");
+    fs::rename(&store, &aside).expect("the store is there");
+    while fs::write(&store, "not a folder").is_err() {
+        // An upload has created the folder again.
+        let _ = fs::remove_dir_all(&store);
+    }
+    backup();
+    let text = until_has(&["the backup lacks the last"], || status(&layout, "text"));
+    assert!(text.contains("store"), "{text}");
+    assert!(backup()["age_ns"].as_u64() >= Some(10_000_000_000));
+    node.shows("/", &["The backup is old", "the backup lacks the last"]);
+    node.shows("/metrics", &["quorate_troubles{what=\"backup_old\"} 1"]);
+    assert!(node.metric("quorate_backup_age_seconds") >= 10.0);
+
+    fs::remove_file(&store).expect("the file is there");
+    fs::rename(&aside, &store).expect("the place is free");
+    catches_up(&mut backup);
+}
+
+#[test]
+fn every_node_knows_the_age_also_after_the_leader_has_changed() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let layout = cluster(base.path(), 3, 1, 3);
+    let settings = format!("{SETTINGS}{}'", base.path().join("store").display());
+    let mut nodes = Vec::from_iter(
+        layout
+            .nodes
+            .iter()
+            .map(|node| (node.address, Node::start(base.path(), node.id, &settings))),
+    );
+    let (mut client, mut batches) = (client(&layout, 1), 0..);
+    create_accounts(&mut client);
+    let backup =
+        |address| processes::try_status(address).unwrap_or_default()["beside"]["backup"].clone();
+    for _ in 0..2 {
+        for (address, node) in &nodes {
+            catches_up(|| {
+                pay(&mut client, batches.next().expect("endless"));
+                backup(*address)
+            });
+            node.shows("/", &["s behind, newest moment 20"]);
+        }
+        until("the maker is found and ended", || {
+            let maker = nodes
+                .iter()
+                .position(|(address, _)| backup(*address)["is_maker"] == true);
+            maker.map(|maker| nodes.remove(maker)).is_some()
+        });
+    }
+}
