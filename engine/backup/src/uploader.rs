@@ -115,6 +115,7 @@ pub struct Uploader<S> {
     policy: Policy,
     page_sizes: PageSizes,
     chores_every: u64,
+    grace: u64,
     is_claimed: Rc<Cell<bool>>,
     surveys: Queue,
     states: Queue,
@@ -149,6 +150,7 @@ impl<S: ObjectStore> Uploader<S> {
         let offloads = Offloads::new(tier, settings.policy).with_resumes(settings.resumes);
         Self {
             chores_every: settings.plan.every,
+            grace: settings.plan.grace,
             scheduler: Scheduler::new(offloads, settings.cache_bytes, settings.plan),
             runner: Runner::new(for_procedures, settings.is_encrypted),
             files: Files::default(),

@@ -15,7 +15,7 @@ use super::{Answer, Uploader, Work};
 use crate::catalog::newest_moment;
 use crate::error::ObjectError;
 use crate::ownership::{ClaimError, claim};
-use crate::retention::thin_group;
+use crate::retention::thin_group_with_grace;
 use crate::runner::Procedure;
 use crate::uploads::{StateUpload, UploadError, store_state};
 
@@ -141,10 +141,13 @@ impl<S: ObjectStore> Uploader<S> {
         }
         (kept.chores_at, self.is_ready) = (u64::MAX, true);
         let (store, policy, has_marks) = (self.runner.store(), self.policy, kept.has_backup);
+        let grace = self.grace;
         let result = async move {
             // After a restart, only the store shows that there is a backup until a mark arrives.
             match has_marks || newest_moment(&store, u64::MAX).await?.is_some() {
-                true => thin_group(&store, group, policy).await.map(Some),
+                true => thin_group_with_grace(&store, group, policy, grace)
+                    .await
+                    .map(Some),
                 false => Ok(None),
             }
         };
