@@ -78,6 +78,12 @@ impl Failure {
         self
     }
 
+    /// Replaces the `where` field of the error.
+    pub(crate) fn at(mut self, place: &str) -> Self {
+        place.clone_into(&mut self.place);
+        self
+    }
+
     /// Adds a line to the `where` field of the error.
     pub(crate) fn also_at(mut self, place: &str) -> Self {
         self.place.extend(["\n", place]);

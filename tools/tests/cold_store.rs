@@ -1,6 +1,8 @@
 //! Tests that `quorate cold` lists, verifies and fetches the segments of an object store in a local
 //! folder, and reports damage.
 
+mod backups;
+
 use std::path::Path;
 use std::process::{Command, Output};
 use std::sync::Arc;

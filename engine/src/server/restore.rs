@@ -23,6 +23,7 @@
 mod core;
 mod error;
 mod options;
+mod proof;
 mod record;
 mod run;
 mod source;
@@ -37,6 +38,7 @@ pub use backup::replay::ReplayError;
 
 pub use self::error::RestoreFailure;
 pub use self::options::RestoreOptions;
+pub use self::proof::prove;
 use self::record::Record;
 use self::run::Run;
 use self::source::Source;

@@ -1,5 +1,8 @@
-//! `quorate cold` lists, verifies and downloads the segments in the object store, and changes
-//! nothing there.
+//! `quorate cold` lists and verifies the segments and the backup in the object store, downloads
+//! segments, and changes nothing there.
+
+mod backups;
+mod replay;
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -23,19 +26,23 @@ use engine::clock::SystemClock;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
+use self::backups::{Backup, Depth};
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
 use crate::catalogue::{Entry, cold as entries, disk};
 use crate::choices::Output;
 use crate::failure::Failure;
+use crate::moment::{Typed, parse_moment};
 
 const EXAMPLES: &str = "\
 Examples:
   quorate cold ls --cold file:///var/lib/quorate/cold
   quorate cold verify --cold s3://ledger/eu --group 3
+  quorate cold verify --cold s3://ledger/eu --replay --at \"2h ago\"
   quorate cold fetch --cold s3://ledger/eu --group 3 --index 120000 --to segment.qsg
 
 The credentials for a bucket come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. The exit code \
-is 3 if something is damaged or missing, or if verify finds no segments.";
+is 3 if something is damaged or missing, or if verify finds nothing. A store that has segments \
+but is no backup fails only with --replay.";
 
 /// Flags of `quorate cold`.
 #[derive(Clone, Debug, Args)]
@@ -70,13 +77,21 @@ pub(crate) struct Arguments {
 /// The subcommands of `quorate cold`.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum Action {
-    /// List the segments in the groups' manifests
+    /// List the segments and states, the times that can be restored, and an estimate of how long a
+    /// restore takes
     Ls,
-    /// Read every segment, and check it against its checksums and its name
+    /// Read every segment, state and moment, and check it against its checksums and its name
     Verify {
-        /// Check encrypted segments only by their checksums, which detects damage but not forgery
+        /// Check encrypted objects only by their checksums, which detects damage but not forgery
         #[arg(long)]
         without_keys: bool,
+        /// Also rebuild the ledger in a temporary folder (see TMPDIR), compare each group's digest
+        /// with the cluster's, and measure the time
+        #[arg(long, conflicts_with = "without_keys")]
+        replay: bool,
+        /// The time to replay, such as 2026-06-30T14:05:00Z or "2h ago" [default: the newest]
+        #[arg(long, requires = "replay", value_name = "TIME", value_parser = parse_moment)]
+        at: Option<Typed>,
     },
     /// Download one sealed segment into a file
     Fetch {
@@ -93,7 +108,24 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     let mut session = Session::open(arguments)?;
     match &arguments.action {
         Action::Ls => session.list(arguments.group, output),
-        Action::Verify { without_keys } => session.verify(arguments.group, *without_keys, output),
+        Action::Verify {
+            without_keys,
+            replay,
+            at,
+        } => {
+            let (group, at) = (arguments.group, at.as_ref().map(replay::time).transpose()?);
+            if *replay {
+                // A time that is not kept is refused before the whole store is read.
+                session.route(at, group, &BTreeSet::new())?;
+            }
+            let mut report = session.verify(group, *without_keys)?;
+            let lost = report.lost();
+            if let Some(backup) = report.backup.as_mut().filter(|_| *replay) {
+                let route = session.route(at, group, &lost)?;
+                backup.replay = Some(session.replay(&route, group)?);
+            }
+            Ok(Answer::looked(report.text(output), report.intact))
+        }
         Action::Fetch { index, to } => {
             let group = arguments.group.ok_or_else(|| {
                 Failure::new(
@@ -123,6 +155,9 @@ struct Report {
     /// The number of objects that no manifest references, left by interrupted uploads or by merges.
     /// A group's leader deletes them after a grace period.
     unnamed_objects: u64,
+    /// The states, and the times that can be restored; `fetch` does not look for them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup: Option<Backup>,
 }
 
 /// A missing or damaged edit or page of a group's manifest.
@@ -172,6 +207,7 @@ struct Line {
 pub(super) struct Session {
     tier: Tier<Remote>,
     woken: Receiver<()>,
+    has_keys: bool,
     pub(super) place: String,
 }
 
@@ -204,7 +240,7 @@ impl Session {
         {
             return Err(wrong(format!("there is no folder {}", folder.display())));
         }
-        let (wake, woken) = channel();
+        let ((wake, woken), has_keys) = (channel(), keeper.is_some());
         let wake = Arc::new(move || {
             // The session may already have been dropped.
             let _ = wake.send(());
@@ -214,6 +250,7 @@ impl Session {
         Ok(Self {
             tier: Tier::new(store, false, 256 << 20),
             woken,
+            has_keys,
             place: location.to_string(),
         })
     }
@@ -287,16 +324,34 @@ impl Session {
 
     fn list(&mut self, group: Option<u64>, output: Output) -> Result<Answer, Failure> {
         let mut report = self.report();
-        for group in self.groups(group)? {
-            let manifest = self.manifest(group, 0..=u64::MAX)?;
+        let groups = self.groups(group)?;
+        for group in &groups {
+            let manifest = self.manifest(*group, 0..=u64::MAX)?;
             let stored = manifest.segments().iter();
             report
                 .segments
                 .extend(stored.map(|stored| line(stored, None)));
         }
-        report.empty = report.segments.is_empty();
-        report.intact = !report.empty;
+        self.conclude(&mut report, (&groups, group), Depth::Listed)?;
         Ok(Answer::looked(report.text(output), true))
+    }
+
+    /// Adds the backup and the verdict to a report that has the segments and manifests.
+    fn conclude(
+        &mut self,
+        report: &mut Report,
+        groups: (&[u64], Option<u64>),
+        depth: Depth,
+    ) -> Result<(), Failure> {
+        let lost = report.lost();
+        let backup = self.run(async |store| Backup::examine(store, groups, depth, lost).await);
+        let backup = backup.map_err(|error| self.refusal(error))?;
+        let are_whole = report.segments.iter().all(|line| line.damage.is_none());
+        report.empty = report.segments.is_empty() && !backup.has_states() && !backup.is_damaged();
+        report.intact =
+            are_whole && report.manifests.is_empty() && !backup.is_damaged() && !report.empty;
+        (report.is_verified, report.backup) = (depth != Depth::Listed, Some(backup));
+        Ok(())
     }
 
     /// Returns the segments in a group's manifest, as far as it can be read, and adds the
@@ -367,16 +422,11 @@ impl Session {
         Ok(stored)
     }
 
-    fn verify(
-        &mut self,
-        group: Option<u64>,
-        without_keys: bool,
-        output: Output,
-    ) -> Result<Answer, Failure> {
+    fn verify(&mut self, group: Option<u64>, without_keys: bool) -> Result<Report, Failure> {
         let mut report = self.report();
-        let mut stored = Vec::new();
-        for group in self.groups(group)? {
-            stored.extend(self.named(group, &mut report)?);
+        let (mut stored, groups) = (Vec::new(), self.groups(group)?);
+        for group in &groups {
+            stored.extend(self.named(*group, &mut report)?);
         }
         let bytes = stored.iter().map(|stored| stored.segment.bytes).sum();
         // The bar is drawn on standard error, and only if that is a terminal.
@@ -407,10 +457,12 @@ impl Session {
             });
         }
         bar.finish_and_clear();
-        let are_whole = report.segments.iter().all(|line| line.damage.is_none());
-        (report.is_verified, report.empty) = (true, report.segments.is_empty());
-        report.intact = are_whole && report.manifests.is_empty() && !report.empty;
-        Ok(Answer::looked(report.text(output), report.intact))
+        let depth = match without_keys {
+            true => Depth::Checksums,
+            false => Depth::Hashes,
+        };
+        self.conclude(&mut report, (&groups, group), depth)?;
+        Ok(report)
     }
 
     /// Returns the Unix time in seconds until which the store locks a segment, or 0 if it does not.
@@ -468,11 +520,22 @@ impl Session {
             segments: Vec::new(),
             manifests: Vec::new(),
             unnamed_objects: 0,
+            backup: None,
         }
     }
 }
 
 impl Report {
+    /// Returns the names of the segments, moments, states and blocks that were found lost.
+    fn lost(&self) -> BTreeSet<String> {
+        let segments = self.segments.iter().filter(|line| line.damage.is_some());
+        let others = self.backup.iter().flat_map(Backup::lost);
+        segments
+            .map(|line| line.object.clone())
+            .chain(others)
+            .collect()
+    }
+
     fn text(&self, output: Output) -> String {
         match output {
             Output::Text => render(self),
@@ -567,5 +630,6 @@ fn render(report: &Report) -> String {
             report.unnamed_objects
         ));
     }
+    lines.extend(report.backup.iter().flat_map(Backup::lines));
     lines.join("\n") + "\n"
 }

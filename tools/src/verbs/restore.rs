@@ -294,7 +294,7 @@ fn of_object(error: &ObjectError) -> &'static Entry {
 }
 
 /// Translates an error into the catalogue. `dir` is the data folder.
-fn failure(error: &RestoreFailure, dir: &str) -> Failure {
+pub(super) fn failure(error: &RestoreFailure, dir: &str) -> Failure {
     let (entry, place) = match error {
         RestoreFailure::Engine(engine::EngineError::ColdAddress { source, .. }) => {
             return Failure::new(&cold::COLD_ADDRESS, source.to_string(), "--from");

@@ -1,0 +1,318 @@
+//! The part of `quorate cold ls` and `verify` that concerns the backup: the times that can be
+//! restored, the states, and an estimate of how long a restore takes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use admin::words::{count, display_size, lasting};
+use backup::catalog::{self, Route, RouteError};
+use backup::error::ObjectError;
+use backup::name::StateName;
+use backup::runner::{Runner, Store};
+use backup::state::{self, StoredState};
+use backup::verification::Verification;
+use cold::store::remote::Remote;
+use cold::store::{Busy, Ended, ObjectStore, Task};
+use engine::clock::SystemClock;
+use indicatif::{ProgressBar, ProgressStyle};
+use serde::Serialize;
+
+use super::Session;
+use super::replay::Replayed;
+use crate::failure::Failure;
+use crate::moment::display_instant;
+use crate::verbs::restore;
+
+/// The rates in bytes per second that the estimate assumes. The second is about a million transfers
+/// per second (docs/performance.md).
+const STATE_RATE: u64 = 100 << 20;
+const LOG_RATE: u64 = 25 << 20;
+
+/// The remedy for a moment, a state or a block that cannot be read.
+const BRING_BACK: &str = "bring the object back from another copy of the store: until then a restore uses a later moment or an older state, and only the listed times can be restored";
+
+/// How closely a command looks at the backup.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Depth {
+    Listed,
+    Checksums,
+    Hashes,
+}
+
+#[derive(Default, Serialize)]
+pub(super) struct Backup {
+    /// True if any time can be restored, or `None` if the keys to find that out are missing.
+    restorable: Option<bool>,
+    /// The reason why no time is listed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cause: Option<String>,
+    /// The cluster that made the backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cluster: Option<u64>,
+    periods: Vec<Period>,
+    states: Vec<StateLine>,
+    /// The estimate for a restore of the newest time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    estimate: Option<Estimate>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    verified: Option<Verified>,
+    damaged: Vec<Damage>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) replay: Option<Replayed>,
+    /// True if the store has moments, and yet none can be restored.
+    #[serde(skip)]
+    is_broken: bool,
+}
+
+#[derive(Serialize)]
+struct Period {
+    first: String,
+    last: String,
+}
+
+#[derive(Serialize)]
+struct StateLine {
+    object: String,
+    group: u64,
+    index: u64,
+    time: String,
+}
+
+#[derive(Serialize)]
+struct Estimate {
+    seconds: u64,
+    state_bytes: u64,
+    log_bytes: u64,
+    assumed_state_bytes_per_second: u64,
+    assumed_log_bytes_per_second: u64,
+}
+
+/// The numbers of objects that were read completely.
+#[derive(Serialize)]
+struct Verified {
+    moments: u64,
+    states: u64,
+    blocks: u64,
+}
+
+#[derive(Serialize)]
+struct Damage {
+    object: String,
+    damage: String,
+    what_to_do: &'static str,
+}
+
+/// The session's store while a runner uses it.
+struct Borrowed<'a> {
+    store: &'a mut Remote,
+    unanswered: usize,
+}
+
+impl ObjectStore for Borrowed<'_> {
+    fn submit(&mut self, token: u64, task: Task) -> Result<(), Busy> {
+        self.store.submit(token, task)?;
+        self.unanswered += 1;
+        Ok(())
+    }
+
+    fn poll(&mut self, ended: &mut Vec<Ended>) {
+        let before = ended.len();
+        self.store.poll(ended);
+        self.unanswered -= ended.len() - before;
+    }
+}
+
+impl Session {
+    /// Runs a procedure to its end.
+    pub(super) fn run<T>(&mut self, procedure: impl AsyncFnOnce(&Store) -> T) -> T {
+        let (store, unanswered) = (self.tier.store(), 0);
+        let mut runner = Runner::new(Borrowed { store, unanswered }, false);
+        let store = runner.store();
+        let output = runner.finish(procedure(&store), |until| {
+            let rest = until.map_or(u64::MAX, |at| at.saturating_sub(SystemClock.now().0));
+            // The wait ends either with an answer or when the procedure wants to go on.
+            let _ = self.woken.recv_timeout(Duration::from_nanos(rest));
+            (SystemClock.now().0, SystemClock.wall())
+        });
+        // The next user of the store must not get the answers to requests that were given up.
+        while runner.objects().unanswered > 0 && self.woken.recv().is_ok() {
+            runner.objects().poll(&mut Vec::new());
+        }
+        output
+    }
+
+    pub(super) fn refusal(&self, error: RouteError) -> Failure {
+        restore::failure(&error.into(), "").at(&self.place)
+    }
+}
+
+impl Backup {
+    /// Examines the backup. `groups` are those that have a manifest, and `only` is the one that the
+    /// user asked for. `lost` has the names of the objects that are known to be lost.
+    pub(super) async fn examine(
+        store: &Store,
+        (groups, only): (&[u64], Option<u64>),
+        depth: Depth,
+        mut lost: BTreeSet<String>,
+    ) -> Result<Self, RouteError> {
+        let (mut backup, mut groups) = (Self::default(), BTreeSet::from_iter(groups.to_vec()));
+        let mut route = catalog::route_avoiding(store, None, &lost).await;
+        if let (Ok(route), None) = (&route, only) {
+            groups.extend(0..route.groups.len() as u64);
+        }
+        for group in &groups {
+            let states = state::list(store, *group).await?;
+            backup.states.extend(states.iter().map(StateLine::of));
+        }
+        if depth != Depth::Listed {
+            backup.verify(store, &groups, only.is_none(), depth).await?;
+            lost.extend(backup.lost());
+            route = catalog::route_avoiding(store, None, &lost).await;
+        }
+        let route = match route {
+            Ok(route) => route,
+            Err(error @ RouteError::Store(_)) => return Err(error),
+            Err(error @ RouteError::Keys { .. }) if depth == Depth::Hashes => return Err(error),
+            Err(error) => {
+                backup.restorable = (!matches!(error, RouteError::Keys { .. })).then_some(false);
+                backup.is_broken =
+                    matches!(error, RouteError::Lost { .. } | RouteError::Incomplete);
+                backup.cause = Some(error.to_string());
+                return Ok(backup);
+            }
+        };
+        backup.cluster = Some(route.moment.source().cluster);
+        let periods = catalog::periods(store, &lost).await?;
+        backup.periods.extend(periods.iter().map(|period| Period {
+            first: display_instant(period.first),
+            last: display_instant(period.last),
+        }));
+        (backup.restorable, backup.estimate) = (Some(true), Some(estimate(store, &route).await?));
+        Ok(backup)
+    }
+
+    async fn verify(
+        &mut self,
+        store: &Store,
+        groups: &BTreeSet<u64>,
+        has_moments: bool,
+        depth: Depth,
+    ) -> Result<(), ObjectError> {
+        let style = ProgressStyle::with_template("verifying the backup: {human_pos} objects");
+        let bar = ProgressBar::no_length().with_style(style.expect("the template is valid"));
+        let progress = |objects| bar.set_position(objects);
+        let mut done = Verification::new(store, depth == Depth::Hashes, &progress);
+        if has_moments {
+            done.check_moments().await?;
+        }
+        for group in groups {
+            done.check_group(*group).await?;
+        }
+        bar.finish_and_clear();
+        self.verified = Some(Verified {
+            moments: done.moments,
+            states: done.states,
+            blocks: done.blocks,
+        });
+        self.damaged
+            .extend(done.defects.iter().map(|defect| Damage {
+                object: defect.object().to_owned(),
+                damage: match defect {
+                    ObjectError::Damaged { cause, .. } => cause.clone(),
+                    _ => "no such object".to_owned(),
+                },
+                what_to_do: BRING_BACK,
+            }));
+        Ok(())
+    }
+
+    pub(super) fn lost(&self) -> impl Iterator<Item = String> {
+        self.damaged.iter().map(|one| one.object.clone())
+    }
+
+    pub(super) const fn has_states(&self) -> bool {
+        !self.states.is_empty()
+    }
+
+    /// Returns true if an object is damaged, or if there are moments and none can be restored.
+    pub(super) const fn is_damaged(&self) -> bool {
+        !self.damaged.is_empty() || self.is_broken
+    }
+
+    pub(super) fn lines(&self) -> Vec<String> {
+        let states = self.states.iter().map(|state| {
+            let StateLine {
+                group, index, time, ..
+            } = state;
+            format!("  group {group:<6} state at {index:<12} {time}")
+        });
+        let mut lines = Vec::from_iter(states);
+        let damage =
+            |one: &Damage| format!("  DAMAGE {}: {}; {BRING_BACK}", one.object, one.damage);
+        lines.extend(self.damaged.iter().map(damage));
+        lines.extend(self.cause.iter().map(|cause| match self.restorable {
+            None => format!(
+                "the times that can be restored are unknown (see --keys and --cold-keys): {cause}"
+            ),
+            Some(_) => format!("NOT A BACKUP: {cause}"),
+        }));
+        if let Some(done) = self
+            .verified
+            .as_ref()
+            .filter(|done| done.moments + done.states > 0)
+        {
+            let (moments, states) = (count(done.moments, "moment"), count(done.states, "state"));
+            lines.push(format!(
+                "verified {moments}, {states} and {}",
+                count(done.blocks, "block")
+            ));
+        }
+        let cluster = self.cluster.unwrap_or_default();
+        let period = |Period { first, last }: &Period| {
+            format!("the backup of cluster {cluster} can be restored: {first} to {last}")
+        };
+        lines.extend(self.periods.iter().map(period));
+        lines.extend(self.estimate.iter().map(|estimate| {
+            format!(
+                "estimate: restoring the newest time takes about {} on one core, assuming {}/s for {} of states and {}/s for {} of log",
+                lasting(estimate.seconds),
+                display_size(STATE_RATE),
+                display_size(estimate.state_bytes),
+                display_size(LOG_RATE),
+                display_size(estimate.log_bytes),
+            )
+        }));
+        lines.extend(self.replay.iter().map(Replayed::line));
+        lines
+    }
+}
+
+impl StateLine {
+    fn of(state: &StateName) -> Self {
+        Self {
+            object: state.object(),
+            group: state.group,
+            index: state.index,
+            time: display_instant(state.time),
+        }
+    }
+}
+
+async fn estimate(store: &Store, route: &Route) -> Result<Estimate, ObjectError> {
+    let mut state_bytes = 0;
+    for base in route.groups.iter().filter_map(|group| group.base) {
+        let state = StoredState::get(store, base).await?;
+        let blocks = state.archive().blocks();
+        state_bytes += blocks.map(|(_, block)| u64::from(block.bytes)).sum::<u64>();
+    }
+    let segments = route.groups.iter().flat_map(|group| &group.segments);
+    let log_bytes: u64 = segments.map(|segment| segment.bytes).sum();
+    let seconds = state_bytes as f64 / STATE_RATE as f64 + log_bytes as f64 / LOG_RATE as f64;
+    Ok(Estimate {
+        seconds: (seconds.ceil() as u64).max(1),
+        state_bytes,
+        log_bytes,
+        assumed_state_bytes_per_second: STATE_RATE,
+        assumed_log_bytes_per_second: LOG_RATE,
+    })
+}

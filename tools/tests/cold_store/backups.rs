@@ -1,0 +1,193 @@
+//! Tests that `quorate cold` says which times a real node's store can restore, proves it by a
+//! replay, and never passes a damaged backup or a store that is none.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use backup::moment::{Moment, StoredMoment};
+use backup::name;
+use backup::runner::{Runner, Store};
+use cold::key::FileKeeper;
+use cold::location::Location;
+use cold::store::remote::Remote;
+use serde_json::Value;
+
+use super::{fill, json, quorate};
+use crate::operator::{Node, format, format_as, lone};
+use crate::ports::free_address;
+use crate::processes::{
+    CLUSTER, client, create_accounts, create_transfers, large_transfers, transfers, until,
+};
+
+/// Runs a command that must fail with this error, and returns its message.
+fn refusal(line: &str, code: &str) -> String {
+    let output = quorate(line);
+    let message = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(
+        !output.status.success() && message.contains(code),
+        "{line}: {output:?}"
+    );
+    message
+}
+
+fn text(line: &str) -> String {
+    String::from_utf8_lossy(&quorate(line).stdout).into_owned()
+}
+
+fn nanoseconds(time: &Value) -> u64 {
+    let time: jiff::Timestamp = time.as_str().expect("a text").parse().expect("a time");
+    time.as_nanosecond() as u64
+}
+
+fn on_store(folder: &Path, keys: &str, procedure: impl AsyncFnOnce(&Store)) {
+    let keeper = Box::new(FileKeeper::parse(keys).expect("keys"));
+    let store = Remote::open(
+        &Location::Folder(folder.into()),
+        Some(keeper),
+        Arc::new(|| {}),
+    );
+    let mut runner = Runner::new(store.expect("the folder is there"), true);
+    let store = runner.store();
+    runner.finish(procedure(&store), |_| {
+        std::thread::yield_now();
+        (0, 0)
+    });
+}
+
+/// Runs a node until its store can restore two requests, and returns the time of the second.
+fn back_up(base: &Path, cold: &str) -> u64 {
+    let (dir, address) = (base.join("node"), free_address(1));
+    format(&dir, "1", &format!("1={address}"), &[]);
+    let flags = format!("{cold} --cold-every 200ms");
+    let _node = Node::start(&dir, &Vec::from_iter(flags.split(' ')));
+    let mut client = client(&lone(address), 1);
+    create_accounts(&mut client);
+    create_transfers(&mut client, &transfers(1, 100));
+    create_transfers(&mut client, &transfers(101, 100));
+    let paid = engine::clock::SystemClock.wall();
+    until("the transfers can be restored", || {
+        let report = json(&quorate(&format!("cold ls {cold} --output json")));
+        let last = report["backup"]["periods"][0].get("last");
+        last.is_some_and(|last| nanoseconds(last) > paid)
+    });
+    paid
+}
+
+#[test]
+fn a_backup_is_listed_verified_and_replayed_and_a_wrong_one_is_refused() {
+    let base = tempfile::tempdir().expect("a folder");
+    let (folder, file) = (base.path().join("cold"), base.path().join("keys"));
+    let keys = format!("first {}\n", "3c".repeat(32));
+    std::fs::write(&file, &keys).expect("a file");
+    std::fs::create_dir(&folder).expect("a folder");
+    let keyless = format!("--cold file://{}", folder.display());
+    let cold = format!("{keyless} --cold-keys {}", file.display());
+    let paid = back_up(base.path(), &cold);
+
+    let listed = text(&format!("cold ls {cold}"));
+    let cluster = format!("backup of cluster {CLUSTER} ");
+    for part in [&cluster, "can be restored: ", "estimate: "] {
+        assert!(listed.contains(part), "{listed}");
+    }
+    let proved = quorate(&format!(
+        "cold verify {cold} --replay --at {paid} --output json"
+    ));
+    assert!(proved.status.success(), "{proved:?}");
+    let backup = &json(&proved)["backup"];
+    assert_eq!(nanoseconds(&backup["replay"]["time"]), paid);
+    assert!(
+        backup["replay"]["groups"][0]["entries"].as_u64() > Some(0),
+        "{backup}"
+    );
+    assert!(backup["verified"]["moments"].as_u64() > Some(0), "{backup}");
+    let period = &backup["periods"][0];
+    for (at, end) in [("2001-01-01", "first"), ("2200-01-01", "last")] {
+        let message = refusal(&format!("cold verify {cold} --replay --at {at}"), "E6202");
+        assert!(
+            message.contains(period[end].as_str().expect("a time")),
+            "{message}"
+        );
+    }
+    refusal(
+        &format!("cold verify {cold} --replay --group 1"),
+        "no group 1",
+    );
+
+    refusal(&format!("cold verify {keyless} --replay"), "E6004");
+    for action in ["ls", "verify --without-keys"] {
+        let output = quorate(&format!("cold {action} {keyless} --output json"));
+        assert!(output.status.success() && json(&output)["backup"]["restorable"].is_null());
+    }
+
+    let newest = nanoseconds(&period["last"]);
+    on_store(&folder, &keys, async |store| {
+        let stored = StoredMoment::get(store, newest).await.expect("it is there");
+        let mut wrong = Moment::default();
+        (wrong.source, wrong.time) = (stored.source(), newest + 1);
+        wrong.marks.extend(stored.marks());
+        wrong.marks[0].digest ^= 1;
+        wrong.put(store).await.expect("it is stored");
+    });
+    refusal(&format!("cold verify {cold} --replay"), "E6208");
+
+    let object = name::moment(newest + 1);
+    std::fs::write(folder.join(&object), b"rot").expect("written");
+    let verified = quorate(&format!("cold verify {cold} --replay --output json"));
+    assert_eq!(verified.status.code(), Some(3), "{verified:?}");
+    let backup = &json(&verified)["backup"];
+    assert_eq!(backup["damaged"][0]["object"], object);
+    assert_eq!(nanoseconds(&backup["replay"]["time"]), newest);
+}
+
+/// Checks a store that has intact segments and no moment.
+fn is_no_backup(cold: &str) {
+    let verified = quorate(&format!("cold verify {cold} --output json"));
+    assert!(verified.status.success(), "{verified:?}");
+    assert_eq!(json(&verified)["backup"]["restorable"], false);
+    assert!(text(&format!("cold ls {cold}")).contains("NOT A BACKUP"));
+    refusal(&format!("cold verify {cold} --replay"), "no moment");
+}
+
+#[test]
+fn a_store_without_moments_does_not_pass_as_a_backup() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let cold = format!("--cold file://{}", folder.path().display());
+    refusal(
+        &format!("cold verify {cold} --replay"),
+        "the store is empty",
+    );
+    fill(folder.path());
+    is_no_backup(&cold);
+}
+
+#[test]
+fn stores_of_earlier_programs_open() {
+    let list = std::env::var_os("EARLIER_QUORATES").or(std::env::var_os("OLDER_QUORATE"));
+    let Some(list) = list else {
+        let why = "set it to an older binary, which .ci/older builds";
+        return crate::skipping::skip("OLDER_QUORATE", why);
+    };
+    for older in std::env::split_paths(&list) {
+        let (base, address) = (tempfile::tempdir().expect("a folder"), free_address(1));
+        let (dir, folder) = (base.path().join("node"), base.path().join("cold"));
+        std::fs::create_dir(&folder).expect("a folder");
+        let cold = format!("--cold file://{}", folder.display());
+        let program = || {
+            let mut command = std::process::Command::new(&older);
+            command.env("QUORATE_ADMIN", "none");
+            command
+        };
+        format_as(program(), &dir, "1", &format!("1={address}"), &[]);
+        let flags = format!("{cold} --image-after 4MiB --log-keep 4MiB --log-max 64MiB");
+        let node = Node::start_as(program(), &dir, &Vec::from_iter(flags.split(' ')));
+        let (mut client, mut firsts) = (client(&lone(address), 1), (1..).step_by(8_000));
+        create_accounts(&mut client);
+        until("a segment is stored", || {
+            let first = firsts.next().expect("it has no end");
+            create_transfers(&mut client, &large_transfers(first, 8_000));
+            folder.join(cold::name::edit(0, 1)).exists()
+        });
+        drop(node);
+        is_no_backup(&cold);
+    }
+}
