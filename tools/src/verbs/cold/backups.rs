@@ -23,10 +23,10 @@ use crate::failure::Failure;
 use crate::moment::display_instant;
 use crate::verbs::restore;
 
-/// The rates in bytes per second that the estimate assumes. The second is about a million transfers
-/// per second (docs/performance.md).
+/// The rates in bytes per second that the estimate assumes. A transfer of `quorate bench` takes 8 to
+/// 23 bytes of compressed log, and a core applies more than a million per second.
 const STATE_RATE: u64 = 100 << 20;
-const LOG_RATE: u64 = 25 << 20;
+const LOG_RATE: u64 = 10 << 20;
 
 /// The remedy for a moment, a state or a block that cannot be read.
 const BRING_BACK: &str = "bring the object back from another copy of the store: until then a restore uses a later moment or an older state, and only the listed times can be restored";
