@@ -19,14 +19,13 @@ use backup::uploader::{Answer, Settings, Uploader};
 use cold::chores::Plan;
 use cold::key::{FileKeeper, KeyKeeper};
 use cold::location::Location;
-use cold::offload::Policy;
 use cold::store::remote::{OpenError, Remote};
 use rustc_hash::FxHashMap;
 use shard::history::orders::{self, Event};
 use shard::merge::merge_segments;
 use shard::offload::{LookupResult, StoreClient, StoreCounts, Upload, UploadResult};
 
-use crate::config::archive::{ArchiveOptions, ColdOptions, Retention};
+use crate::config::archive::{ArchiveOptions, ColdOptions};
 use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
 use crate::runtime::driver::wake::Wake;
@@ -145,11 +144,7 @@ impl OffloadThread {
             let _ = woken.send(Order::Woken);
         });
         let store = Remote::open(&location, keeper, wake).map_err(unusable(options))?;
-        let policy = match options.stay {
-            Retention::Keep => Policy::Keep,
-            Retention::Expire(stay) => Policy::Expire(stay.as_secs()),
-            Retention::Lock(stay) => Policy::Lock(stay.as_secs()),
-        };
+        let policy = options.stay.policy();
         let remembered = dir.join(uploads::NAME);
         let mut settings = Settings::new(plan(history, options));
         (settings.policy, settings.is_encrypted) = (policy, is_secret);
