@@ -5,6 +5,7 @@ mod guessing;
 mod judges;
 mod maps;
 mod nonsense;
+mod order;
 mod peering;
 mod reconciling;
 mod restored_bank;

@@ -2,6 +2,7 @@
 //! others notice nothing. The operations come from their tables, so a new row is checked too.
 
 use std::io::{ErrorKind, Read, Write};
+use std::mem::offset_of;
 use std::net::TcpStream;
 
 use engine::access::{allows, core_operations};
@@ -130,6 +131,12 @@ fn bodies(row: &Operation) -> Vec<Vec<u8>> {
             elements_max: 0, ..
         } => Some(Vec::new()),
         Body::Elements { bytes, .. } | Body::Filter { bytes, .. } => Some(vec![0x7f; bytes]),
+        // These wait for the timestamp that they have seen, so they succeed only without one.
+        Body::Framed if matches!(row.number, RESERVE | RESOLVE) => {
+            let mut body = special.clone().expect("listed above");
+            body[offset_of!(Resolve, after)..][..8].fill(0);
+            Some(body)
+        }
         Body::Framed => None,
     };
     special.into_iter().chain(filled).collect()

@@ -172,7 +172,9 @@ fn each_trouble_is_found_beyond_its_threshold_and_not_before() {
     }
     let own = KINDS
         .iter()
-        .filter(|kind| matches!(kind.1, Finder::Watch | Finder::Everybody));
+        .filter(|kind| matches!(kind.1, Finder::Watch | Finder::Everybody))
+        // The engine has the threshold of this one.
+        .filter(|kind| kind.0 != crate::kinds::BACKUP_OLD);
     assert!(
         own.map(|kind| kind.0).eq(samples
             .iter()
