@@ -1,6 +1,7 @@
 //! Creates the report of a run from its measurements.
 
 use crate::across::{Across, Atomicity};
+use crate::backup_age::BackupAge;
 use crate::clock::Clock;
 use crate::hlog::Interval;
 use crate::honesty::{judge_latency, warnings, with_repeats};
@@ -32,6 +33,8 @@ pub(crate) struct Measured {
     /// True if all connections used TLS.
     pub(crate) is_secured: bool,
     pub(crate) run_id: u64,
+    /// The age of the backup, if the replicas had a store.
+    pub(crate) backup: Option<BackupAge>,
 }
 
 impl Measured {

@@ -37,6 +37,11 @@ impl Clock {
         self.started
     }
 
+    /// Converts an instant to nanoseconds since the Unix epoch, as the ledger's timestamps count.
+    pub(crate) fn unix_ns(&self, instant: u64) -> u64 {
+        self.started.duration_since(UNIX_EPOCH).map_or(0, nanos) + instant
+    }
+
     /// Returns the start time in milliseconds since the Unix epoch, or 0 if it lies before the
     /// epoch.
     pub fn started_unix_ms(&self) -> u64 {

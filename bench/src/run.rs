@@ -3,6 +3,7 @@
 
 use crate::access::{Access, Certify};
 use crate::assemble::{Measured, assemble};
+use crate::backup_age::{BackedUpReport, BackupAge, Watcher};
 use crate::clock::Clock;
 use crate::cluster::Cluster;
 use crate::error::BenchError;
@@ -17,8 +18,10 @@ use crate::proof::{Case, prove_with};
 use crate::report::{Prepared, Report};
 use crate::scrape::Scraper;
 use crate::setup::{Observers, Watch, await_memory, create_accounts, wait_for_leaders};
+use crate::store::Store;
 use crate::target::Target;
 use crate::workload::Workload;
+use cold::location::Location;
 use ledger::limits::ROWS_MAX;
 use std::fs::File;
 use std::io::BufWriter;
@@ -105,10 +108,40 @@ pub fn run_with_extras(
     extras: Extras,
     progress: &mut dyn Progress,
 ) -> Result<Report, BenchError> {
+    Ok(all(options, extras, None, progress)?.0)
+}
+
+/// Runs the benchmark on replicas that back up to a store, and measures the age of that backup.
+/// Each run uses a new part of the store at `place`, or else a temporary folder.
+///
+/// # Errors
+/// Fails as `run_with` does, or if the backup does not catch up after the load.
+pub fn run_with_store(
+    options: &Options,
+    extras: Extras,
+    place: Option<&Location>,
+    progress: &mut dyn Progress,
+) -> Result<BackedUpReport, BenchError> {
+    let new_store = |cluster| Store::new(place, options.data_dir.as_deref(), cluster);
+    let (report, backup) = all(options, extras, Some(&new_store), progress)?;
+    let backup = backup.expect("every run had a store");
+    Ok(BackedUpReport { report, backup })
+}
+
+/// A function that makes the store of the cluster with this id.
+type NewStore<'a> = &'a dyn Fn(u64) -> Result<Store, BenchError>;
+
+/// Makes all runs that the options ask for.
+fn all(
+    options: &Options,
+    extras: Extras,
+    new_store: Option<NewStore>,
+    progress: &mut dyn Progress,
+) -> Result<(Report, Option<BackupAge>), BenchError> {
     options.check()?;
     let prepared = with_limits(options);
-    let one = |progress: &mut dyn Progress| whole(&prepared, extras, progress);
-    let mut report = repeat(options, progress, one)?;
+    let one = |progress: &mut dyn Progress| whole(&prepared, extras, new_store, progress);
+    let (mut report, backup) = repeat(options, progress, one)?;
     let mut without = None;
     if options.unprepared_too && report.passed() {
         let cold = Options {
@@ -118,10 +151,11 @@ pub fn run_with_extras(
             repeats: 1,
             ..prepared.clone()
         };
-        let other = repeat(&cold, progress, |progress| whole(&cold, extras, progress))?;
+        let one = |progress: &mut dyn Progress| whole(&cold, extras, new_store, progress);
+        let (other, backup) = repeat(&cold, progress, one)?;
         if !other.passed() {
             // A failed verification must be reported, even if it comes from this additional run.
-            return Ok(other);
+            return Ok((other, backup));
         }
         without = Some(other.claim.tx_per_s);
     }
@@ -130,13 +164,14 @@ pub fn run_with_extras(
         preallocate_bytes: prepared.preallocate.unwrap_or(0),
         tx_per_s_without: without,
     });
-    Ok(report)
+    Ok((report, backup))
 }
 
 /// Makes one run on a new cluster.
 fn whole(
     options: &Options,
     extras: Extras,
+    new_store: Option<NewStore>,
     progress: &mut dyn Progress,
 ) -> Result<Measured, BenchError> {
     progress.begin(Phase::Format, 0);
@@ -147,7 +182,15 @@ fn whole(
         .map(|every| Scraper::start(options.replicas, every))
         .transpose()?;
     let flags = scraper.as_ref().map_or(&[][..], |scraper| &scraper.flags);
-    let mut cluster = Cluster::start_with(options, id, extras.certify, flags)?;
+    let store = new_store.map(|new_store| new_store(id)).transpose()?;
+    let watcher = store.as_ref().map(|store| Watcher::start(store, clock));
+    let watcher = watcher.transpose()?;
+    let mut started = options.clone();
+    let cold = store
+        .as_ref()
+        .map(|store| format!("--cold={}", store.address()));
+    started.start_flags.extend(cold);
+    let mut cluster = Cluster::start_with(&started, id, extras.certify, flags)?;
     let disk = cluster.disk().clone();
     let (access, nodes) = cluster.split();
     let mut watch = |during| nodes.check(during);
@@ -160,6 +203,20 @@ fn whole(
         progress,
         &mut watch,
     );
+    let measured = measured.and_then(|mut measured| {
+        if let Some(watcher) = watcher {
+            // A backup that never stores the load would cost nothing, and flatter the rate.
+            let (timeline, during) = (measured.loaded.timeline, Phase::Settle);
+            let check = || match progress.cancelled() {
+                true => Err(BenchError::Cancelled { during }),
+                false => watch(during),
+            };
+            let last_second = timeline.close.saturating_sub(1_000_000_000);
+            watcher.await_moment(last_second, options.settle_limit, check)?;
+            measured.backup = Some(watcher.ages(timeline.open..timeline.close));
+        }
+        Ok(measured)
+    });
     let measured = match measured {
         // The replicas' own messages often contain the cause.
         Err(
@@ -204,7 +261,7 @@ pub fn run_against(
             &mut |_| Ok(()),
         )
     };
-    repeat(&options, progress, one)
+    Ok(repeat(&options, progress, one)?.0)
 }
 
 fn measure(
@@ -258,6 +315,7 @@ fn measure(
         target: target.target.clone(),
         is_secured: target.keys.is_some(),
         run_id: workload.run(),
+        backup: None,
     })
 }
 
@@ -267,8 +325,8 @@ fn repeat(
     options: &Options,
     progress: &mut dyn Progress,
     mut one: impl FnMut(&mut dyn Progress) -> Result<Measured, BenchError>,
-) -> Result<Report, BenchError> {
-    let mut runs: Vec<(Report, Vec<hlog::Interval>, Clock)> = Vec::new();
+) -> Result<(Report, Option<BackupAge>), BenchError> {
+    let mut runs = Vec::new();
     for _ in 0..options.repeats {
         let measured = one(progress);
         if measured.is_err() {
@@ -280,7 +338,8 @@ fn repeat(
         } else {
             Vec::new()
         };
-        runs.push((assemble(options, &measured), intervals, measured.clock));
+        let report = assemble(options, &measured);
+        runs.push((report, intervals, measured.clock, measured.backup));
     }
     progress.finish();
     let rates: Vec<f64> = runs
@@ -289,13 +348,13 @@ fn repeat(
         .collect();
     let wrong = runs.iter().position(|(report, ..)| !report.passed());
     let chosen = wrong.unwrap_or_else(|| median_position(&rates));
-    let (report, intervals, clock) = runs.swap_remove(chosen);
+    let (report, intervals, clock, backup) = runs.swap_remove(chosen);
     let mut report = with_repeats(report, rates);
     if let Some(path) = &options.hlog {
         write_hlog(path, clock, &intervals)?;
         report.files.push(path.display().to_string());
     }
-    Ok(report)
+    Ok((report, backup))
 }
 
 /// Returns the index of the median rate. Of two middle values it chooses the lower one.

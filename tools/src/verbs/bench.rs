@@ -12,13 +12,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bench::progress::{Bar, Progress};
-use bench::{BenchError, Extras, Options};
+use bench::{BenchError, Extras, Options, Report};
 use clap::Args;
+use cold::location::{Location, LocationError};
 use net::tls::name::{Holder, Label};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use crate::answer::{Answer, Exit, to_json};
+use crate::answer::{Answer, Exit, formatted};
 use crate::authority::{Authority, AuthorityError};
+use crate::catalogue::cold::COLD_ADDRESS;
 use crate::catalogue::{internal, usage};
 use crate::choices::{Io, Output};
 use crate::failure::Failure;
@@ -35,6 +37,7 @@ Examples:
   quorate bench --groups 4 --across 100 --batch 1
   quorate bench --duration 5s --unprepared-too
   quorate bench --tls
+  quorate bench --cold
   quorate bench --roll
   quorate bench --reads 10000000 --accounts 1000000 --batch 1
 
@@ -72,6 +75,12 @@ pub(crate) struct Arguments {
     /// `quorate start --keys` does
     #[arg(long, value_name = "PROVIDER", help_heading = "Cluster")]
     pub(crate) keys: Option<String>,
+
+    /// Back up to this object store as `quorate start --cold` does, and report the age of the
+    /// backup. The run uses a new folder or prefix in the store, and leaves its objects in a bucket
+    /// [without an address: a temporary folder]
+    #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["world", "roll", "reads"], help_heading = "Cluster")]
+    pub(crate) cold: Option<Option<String>>,
 
     /// Scrape the metrics of every replica at this interval, to measure the overhead [default: no
     /// admin ports]
@@ -264,6 +273,11 @@ fn measure(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     if let Some(transfers) = arguments.reads.reads {
         return reads::measure(transfers, &options, output);
     }
+    load(arguments, &options, output)
+}
+
+/// Runs the main benchmark.
+fn load(arguments: &Arguments, options: &Options, output: Output) -> Result<Answer, Failure> {
     let mut bar = Bar::default();
     let is_stopped = stopped_by_signals()?;
     bar.stopped_by(Arc::clone(&is_stopped));
@@ -271,19 +285,27 @@ fn measure(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     extras.certify = arguments.tls.then_some(&certify);
     extras.scrape = arguments.scrape;
     extras.random_ids = arguments.random_ids;
-    let run = bench::run_with_extras(&options, extras, &mut bar);
-    bar.finish();
-    let report = run.map_err(|error| failure(&error, &is_stopped))?;
-    let text = match output {
-        Output::Text => report.to_text(),
-        Output::Json => to_json(&report),
+    let run = match arguments.cold {
+        None => bench::run_with_extras(options, extras, &mut bar)
+            .map(|report| (formatted(output, &report, Report::to_text), report)),
+        Some(_) => bench::run_with_store(options, extras, place(arguments)?.as_ref(), &mut bar)
+            .map(|all| (formatted(output, &all, ToString::to_string), all.report)),
     };
+    bar.finish();
+    let (text, report) = run.map_err(|error| failure(&error, &is_stopped))?;
     let exit = if report.passed() {
         Exit::Done
     } else {
         Exit::Failed
     };
     Ok(Answer { text, exit })
+}
+
+/// Returns the store that `--cold` names.
+fn place(arguments: &Arguments) -> Result<Option<Location>, Failure> {
+    let wrong = |error: LocationError| Failure::new(&COLD_ADDRESS, error.to_string(), "--cold");
+    let address = arguments.cold.as_ref().and_then(Option::as_deref);
+    address.map(str::parse).transpose().map_err(wrong)
 }
 
 /// Returns the extra flags with which every replica is started.

@@ -73,9 +73,11 @@ const PLAN: [(&str, &[&str]); 16] = [
         "bench",
         &[
             "wal",
+            "wal/cold",
             "net",
             "engine/ledger",
             "engine/transaction",
+            "engine/backup",
             "engine",
         ],
     ),
