@@ -129,20 +129,31 @@ impl Nodes {
         Command::new(&self.program)
     }
 
-    /// Runs `quorate format` for a node, with further flags. Its folder must be empty or missing.
-    pub(crate) fn format(&self, node: usize, flags: &[&str]) -> Result<(), BenchError> {
+    /// Returns the command `format` or `restore`, with the flags that place a node in its cluster.
+    fn founding(&self, verb: &str, node: usize) -> Command {
         let peers = self.target.nodes.iter().enumerate().map(|(to, peer)| {
             let address = self.links.address(node, to).unwrap_or(peer.base);
             format!("{}={address}", peer.id)
         });
-        let (id, options) = (self.id(node), &self.options);
         let mut command = self.command();
-        command.args(["format", "--data"]).arg(self.folder_of(node));
+        // Older versions know only the short name of the flag.
+        let folder = if verb == "format" {
+            "--data"
+        } else {
+            "--data-dir"
+        };
+        command.args([verb, folder]).arg(self.folder_of(node));
         command.args(["--cluster", &self.target.cluster.to_string()]);
-        command.args(["--node", &id.to_string()]);
+        command.args(["--node", &self.id(node).to_string()]);
         command.args(["--nodes", &peers.collect::<Vec<_>>().join(",")]);
+        command.args(["--cores", &self.options.cores.to_string()]);
+        command
+    }
+
+    /// Runs `quorate format` for a node, with further flags. Its folder must be empty or missing.
+    pub(crate) fn format(&self, node: usize, flags: &[&str]) -> Result<(), BenchError> {
+        let (mut command, options) = (self.founding("format", node), &self.options);
         let numbers = [
-            ("--cores", Some(options.cores.into())),
             ("--groups", Some(options.groups.into())),
             ("--accounts-max", options.accounts_max),
             ("--transfers-max", options.transfers_max),
@@ -153,7 +164,32 @@ impl Nodes {
                 command.args([flag, &number.to_string()]);
             }
         }
-        prepare(command.args(flags), id)
+        prepare(command.args(flags), self.id(node))
+    }
+
+    /// Runs `quorate restore` for all nodes at once, as their machines would, and returns the time
+    /// that each has restored. Without a `time` they restore the newest moment.
+    pub(crate) fn restore(
+        &self,
+        from: &str,
+        time: Option<u64>,
+        flags: &[&str],
+    ) -> Result<Vec<u64>, BenchError> {
+        let restore = |node| {
+            let mut command = self.founding("restore", node);
+            command.args(["--from", from]).args(flags);
+            command.args(time.map(|time| format!("--at={time}")));
+            let report = report_of(&mut command)?;
+            let time = report["time_ns"].as_u64();
+            time.ok_or_else(|| failed(&command, format!("it names no time: {report}")))
+        };
+        std::thread::scope(|scope| {
+            let start = |node| scope.spawn(move || restore(node));
+            let threads: Vec<_> = (0..self.count()).map(start).collect();
+            let died = |_| BenchError::Thread { thread: "restore" };
+            let ends = threads.into_iter().map(|thread| thread.join());
+            ends.map(|end| end.map_err(died)?).collect()
+        })
     }
 
     /// Makes the certificates of regions with these names, in the subfolder `tls` of `folder`.
@@ -340,6 +376,21 @@ impl Drop for Process {
 pub(crate) fn output(command: &mut Command) -> Result<Output, BenchError> {
     let output = command.stdin(Stdio::null()).output();
     output.map_err(cannot_run(command))
+}
+
+/// Runs a `quorate` command that must succeed, and returns its report.
+pub(crate) fn report_of(command: &mut Command) -> Result<Value, BenchError> {
+    let output = output(command.arg("--output=json"))?;
+    let report = serde_json::from_slice(&output.stdout).ok();
+    report.filter(|_| output.status.success()).ok_or_else(|| {
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        failed(command, format!("{}; it said:\n{said}", output.status))
+    })
+}
+
+fn failed(command: &Command, cause: String) -> BenchError {
+    let cause = format!("{command:?}: {cause}");
+    BenchError::io("a command failed")(io::Error::other(cause))
 }
 
 /// Runs a command that prepares the node with this id, and fails unless the command succeeds.

@@ -2,8 +2,9 @@
 //!
 //! `run()` starts a cluster, loads it, verifies every transfer on every replica, and returns a
 //! report. The module `roll` replaces or upgrades nodes under load, `reads` measures payments
-//! beside the worst reads, `world` runs regions with realistic delays between them, and `faults`
-//! injects failures. All five start their nodes with the same launcher.
+//! beside the worst reads, `world` runs regions with realistic delays between them, `drill`
+//! restores clusters from their backup, and `faults` injects failures. All of them start their
+//! nodes with the same launcher.
 #![forbid(unsafe_code)]
 
 mod access;
@@ -21,6 +22,7 @@ pub mod clock;
 pub mod cluster;
 mod connection;
 mod control;
+pub mod drill;
 pub mod error;
 pub mod faults;
 mod generator;

@@ -7,7 +7,7 @@
 //! - The nodes are changed with the commands that an operator would type.
 //! - One client runs from the first transfer to the last, and is not informed of any change.
 
-mod fleet;
+pub(crate) mod fleet;
 mod load;
 pub mod page;
 

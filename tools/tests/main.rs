@@ -14,6 +14,7 @@ mod corruption;
 mod crossing;
 mod damaged;
 mod deployment;
+mod drills;
 mod expiry;
 mod faults;
 mod history;

@@ -41,10 +41,10 @@ struct Group {
 }
 
 /// A running cluster. Dropping it kills all processes and removes their folders.
-pub(super) struct Fleet<'a> {
+pub(crate) struct Fleet<'a> {
     /// The last command that was started.
     command: Option<Process>,
-    nodes: Nodes,
+    pub(crate) nodes: Nodes,
     /// The ids of the nodes that run the older binary.
     older: BTreeSet<u32>,
     options: &'a Options,
@@ -67,20 +67,30 @@ impl<'a> Fleet<'a> {
             nodes.format(node, &["--transfers-max=2000000000"])?;
         }
         nodes.program = newer;
-        let mut fleet = Self {
+        let mut fleet = Self::of(nodes, options, clock, stopped);
+        (1..=options.replicas).try_for_each(|node| fleet.start(node, older))?;
+        Ok(fleet)
+    }
+
+    /// Takes over nodes that the caller formats and starts.
+    pub(crate) fn of(
+        nodes: Nodes,
+        options: &'a Options,
+        clock: Clock,
+        stopped: &'a AtomicBool,
+    ) -> Self {
+        Self {
             command: None,
             nodes,
             older: BTreeSet::new(),
             options,
             clock,
             stopped,
-        };
-        (1..=options.replicas).try_for_each(|node| fleet.start(node, older))?;
-        Ok(fleet)
+        }
     }
 
     /// Returns the addresses of the running nodes.
-    pub(super) fn addresses(&self) -> Vec<SocketAddr> {
+    pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
         let address = |node| self.nodes.target.address(node, 0);
         self.nodes.running().map(address).collect()
     }
@@ -153,12 +163,12 @@ impl<'a> Fleet<'a> {
         status.success().then_some(()).ok_or_else(failed)
     }
 
-    pub(super) fn await_answers(&mut self) -> Result<(), BenchError> {
+    pub(crate) fn await_answers(&mut self) -> Result<(), BenchError> {
         self.until("answers of all nodes", |fleet| fleet.all_groups().map(drop))
     }
 
     /// Waits until no node is far behind the load.
-    pub(super) fn await_all(&mut self) -> Result<(), BenchError> {
+    pub(crate) fn await_all(&mut self) -> Result<(), BenchError> {
         for _ in 0..CATCH_UP_ROUNDS {
             self.await_present()?;
         }
@@ -193,7 +203,7 @@ impl<'a> Fleet<'a> {
 
     /// Waits until the replicas of each group have applied the same index, and describes the groups
     /// whose digests differ.
-    pub(super) fn differences(&mut self) -> Result<Vec<String>, BenchError> {
+    pub(crate) fn differences(&mut self) -> Result<Vec<String>, BenchError> {
         self.until("replicas at one index", |fleet| {
             let mut all = fleet.all_groups()?;
             all.sort_by_key(|one| one.group);
@@ -207,7 +217,7 @@ impl<'a> Fleet<'a> {
         })
     }
 
-    pub(super) fn leader_of(&mut self, group: u64) -> Result<u32, BenchError> {
+    pub(crate) fn leader_of(&mut self, group: u64) -> Result<u32, BenchError> {
         self.until("a leader", |fleet| {
             let mut ids = fleet.nodes.running().map(|node| fleet.nodes.id(node));
             ids.find(|&node| fleet.led_by(node).contains(&group))
@@ -237,7 +247,8 @@ impl<'a> Fleet<'a> {
         serde_json::from_value(self.nodes.groups(index)?.into()).ok()
     }
 
-    fn until<T>(
+    /// Polls `look` until it finds something. `missing` describes that for the error of a timeout.
+    pub(crate) fn until<T>(
         &mut self,
         missing: &str,
         mut look: impl FnMut(&mut Self) -> Option<T>,
@@ -257,7 +268,7 @@ impl<'a> Fleet<'a> {
     }
 
     /// Waits for `time`. Fails if the run is stopped or a node exits meanwhile.
-    pub(super) fn wait(&mut self, time: Duration) -> Result<(), BenchError> {
+    pub(crate) fn wait(&mut self, time: Duration) -> Result<(), BenchError> {
         let end = self.clock.now().saturating_add(nanos(time));
         while let Some(left) = end.checked_sub(self.clock.now()) {
             if self.stopped.load(Ordering::Relaxed) {
@@ -272,7 +283,7 @@ impl<'a> Fleet<'a> {
     }
 
     /// Returns the end of the stderr of the nodes and of the last command.
-    pub(super) fn stderr(&self) -> String {
+    pub(crate) fn stderr(&self) -> String {
         let command = self.command.as_ref().map(Process::stderr);
         self.nodes.stderr() + &command.unwrap_or_default()
     }

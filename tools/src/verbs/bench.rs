@@ -1,6 +1,7 @@
 //! `quorate bench` starts a temporary cluster on this machine, puts it under load, verifies the
 //! result and prints a report.
 
+mod drill;
 mod reads;
 mod roll;
 mod world;
@@ -39,6 +40,7 @@ Examples:
   quorate bench --tls
   quorate bench --cold
   quorate bench --roll
+  quorate bench --drill
   quorate bench --reads 10000000 --accounts 1000000 --batch 1
 
 Without --rate the load is a closed loop: each client sends its next batch when the previous one \
@@ -60,7 +62,7 @@ pub(crate) struct Arguments {
     pub(crate) cores: u32,
 
     /// Number of Raft groups, spread over the cores; at most --clients
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=65_536), help_heading = "Cluster")]
+    #[arg(long, value_name = "N", default_value_t = 1, default_value_if("drill", "true", "4"), value_parser = clap::value_parser!(u32).range(1..=65_536), help_heading = "Cluster")]
     pub(crate) groups: u32,
 
     /// I/O driver [default: glommio if io_uring works, otherwise threads]
@@ -98,7 +100,7 @@ pub(crate) struct Arguments {
     pub(crate) data_dir: Option<PathBuf>,
 
     /// Number of client sessions
-    #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=65_535), help_heading = "Load")]
+    #[arg(long, value_name = "N", default_value_t = 8, default_value_if("drill", "true", "32"), value_parser = clap::value_parser!(u32).range(1..=65_535), help_heading = "Load")]
     pub(crate) clients: u32,
 
     /// Number of connections, which the sessions share evenly [default: one per session]
@@ -110,7 +112,7 @@ pub(crate) struct Arguments {
     pub(crate) window: Option<u32>,
 
     /// Number of transfers per batch
-    #[arg(long, value_name = "N", default_value_t = 8_189, value_parser = clap::value_parser!(u32).range(1..=8_189), help_heading = "Load")]
+    #[arg(long, value_name = "N", default_value_t = 8_189, default_value_if("drill", "true", "200"), value_parser = clap::value_parser!(u32).range(1..=8_189), help_heading = "Load")]
     pub(crate) batch: u32,
 
     /// Number of accounts per group
@@ -127,7 +129,7 @@ pub(crate) struct Arguments {
     pub(crate) random_ids: bool,
 
     /// Number of requests per thousand that are cross-group transactions of two linked transfers
-    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=1_000), help_heading = "Load")]
+    #[arg(long, value_name = "N", default_value_t = 0, default_value_if("drill", "true", "250"), value_parser = clap::value_parser!(u32).range(0..=1_000), help_heading = "Load")]
     pub(crate) across: u32,
 
     /// Offered load in transfers per second [default: as fast as replies arrive]
@@ -191,6 +193,9 @@ pub(crate) struct Arguments {
 
     #[command(flatten)]
     pub(crate) reads: reads::Reads,
+
+    #[command(flatten)]
+    pub(crate) drill: drill::Drill,
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
@@ -272,6 +277,10 @@ fn measure(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     }
     if let Some(transfers) = arguments.reads.reads {
         return reads::measure(transfers, &options, output);
+    }
+    if arguments.drill.drill {
+        let place = place(arguments)?;
+        return drill::measure(&arguments.drill, &options, place.as_ref(), output);
     }
     load(arguments, &options, output)
 }
