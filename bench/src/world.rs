@@ -12,10 +12,12 @@
 //! - Payments to remote regions have their own sessions, so that local payments never wait for
 //!   them.
 //! - In the end every payment must be complete or absent, and the debts between regions must match.
+//!   After the loss of a cluster, a payment may also be partial if it is in suspense and listed.
 
 pub mod atlas;
 mod bank;
 mod load;
+pub mod loss;
 pub mod outage;
 pub mod page;
 pub mod picture;
@@ -26,7 +28,8 @@ use crate::error::BenchError;
 use crate::options::Io;
 use crate::progress::Phase;
 use crate::world::atlas::Atlas;
-use crate::world::bank::Bank;
+use crate::world::bank::{Bank, DECISIONS};
+use crate::world::loss::{Loss, LossReport};
 use crate::world::page::WorldReport;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -67,6 +70,30 @@ pub struct WorldOptions {
 
 /// Runs the benchmark.
 pub fn run(options: &WorldOptions) -> Result<WorldReport, BenchError> {
+    Ok(run_with(options, None)?.0)
+}
+
+/// Runs the benchmark, in which a region or the decision cluster `decisions` loses all its disks
+/// after the other outages. It is restored from its backup and reconciled under load.
+pub fn run_losing(options: &WorldOptions, name: &str) -> Result<LossReport, BenchError> {
+    let decisions = (options.decision_nodes > 0).then_some(DECISIONS);
+    let mut names = options.regions.iter().map(String::as_str).chain(decisions);
+    let lost = names
+        .position(|known| known == name)
+        .ok_or_else(|| BenchError::Option {
+            option: "--lose",
+            given: name.to_owned(),
+            wanted: "one of --regions, or \"decisions\" with --decision-nodes",
+        })?;
+    let (world, loss) = run_with(options, Some(lost))?;
+    let loss = loss.expect("the loss was planned");
+    Ok(LossReport { world, loss })
+}
+
+fn run_with(
+    options: &WorldOptions,
+    lost: Option<usize>,
+) -> Result<(WorldReport, Option<Loss>), BenchError> {
     let atlas = Atlas::read(&options.atlas)?;
     let clock = Clock::start();
     let cut = match &options.cut {
@@ -87,13 +114,12 @@ pub fn run(options: &WorldOptions) -> Result<WorldReport, BenchError> {
             wanted: "1 or more with --kill-deciders",
         });
     }
-    let outages = outage::plan(cut, options.kills_deciders, options.duration);
-    let bank = Bank::open(options, &atlas)?;
-    let outcome = load::run(options, &bank, &outages, clock).and_then(|payments| {
-        let faults = proof::check(&bank, &payments)?;
-        Ok(WorldReport::new(
-            options, &atlas, &bank, &payments, &outages, faults,
-        ))
+    let outages = outage::plan(cut, options.kills_deciders, lost, options.duration);
+    let bank = Bank::open(options, &atlas, lost)?;
+    let outcome = load::run(options, &bank, &outages, clock).and_then(|(payments, loss)| {
+        let faults = proof::check(&bank, &payments, loss.as_ref())?;
+        let report = WorldReport::new(options, &atlas, &bank, &payments, &outages, faults);
+        Ok((report, loss))
     });
     outcome.map_err(|error| error.with_stderr(bank.stderr()))
 }

@@ -75,6 +75,15 @@ fn long_links_carry_at_most_a_third_of_the_transfers_bytes() {
 }
 
 #[test]
+fn a_lost_region_is_restored_and_the_books_agree() {
+    let more = "--lose ea --abroad 50 --duration 4s";
+    let report = run(&distances(), TWO_REGIONS, more);
+    assert_eq!(report["outages"][0]["what"], "ea lost");
+    assert_eq!(report["outages"][0]["paid"][1]["at_home"]["refused"], 0);
+    assert!(report["loss"]["reconciled_s"].is_f64(), "{report:#}");
+}
+
+#[test]
 fn a_small_world_pays_and_proves_its_books() {
     let folder = distances();
     let report = run(

@@ -6,20 +6,22 @@ use crate::launcher::{Nodes, make_folder};
 use crate::options::Options;
 use crate::ports::free_addresses;
 use crate::relay::{Links, State};
+use crate::store::Store;
 use crate::world::atlas::Atlas;
 use crate::world::{WorldOptions, check_stopped};
 use engine::clock::SystemClock;
 use net::tigerbeetle::client::{self, Client};
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tempfile::TempDir;
 
 /// One cluster, which is a region or the decision cluster.
 #[derive(Debug)]
 pub(crate) struct Region {
     pub(crate) name: String,
+    /// The number with which the cluster was founded. Its ledger and its accounts derive from it.
     pub(crate) cluster: u64,
     pub(crate) decides: bool,
     /// The site of each node. The first node is normally the leader.
@@ -29,6 +31,12 @@ pub(crate) struct Region {
     /// The address of each node's peering port.
     peerings: Vec<SocketAddr>,
     nodes: Mutex<Nodes>,
+    /// The stores of a cluster that will be lost and of its successor. Other clusters have none.
+    pub(crate) stores: Vec<Store>,
+    /// A flag that ends the sessions with the founding cluster when that is lost.
+    pub(crate) is_gone: Arc<AtomicBool>,
+    /// The number of the restored cluster.
+    pub(crate) successor: OnceLock<u64>,
 }
 
 impl Region {
@@ -37,23 +45,34 @@ impl Region {
         1000 * self.cluster as u32
     }
 
-    fn nodes(&self) -> MutexGuard<'_, Nodes> {
+    pub(crate) fn nodes(&self) -> MutexGuard<'_, Nodes> {
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Starts a formatted node. `bank` is the folder of the maps and the certificates.
-    fn start(&self, node: usize, bank: &Path) -> Result<(), BenchError> {
+    pub(crate) fn start(&self, node: usize, bank: &Path) -> Result<(), BenchError> {
         let (bank, name) = (bank.display(), &self.name);
         let gateway = format!("--tigerbeetle={}", self.gateways[node]);
         let map = format!("--map={bank}/{name}.toml");
         let tls = format!("--region-tls={bank}/tls/region-{name}");
-        self.nodes().start(node, &[&gateway, &map, &tls])
+        let mut flags = vec![gateway, map, tls];
+        let store = self.stores.get(usize::from(self.successor.get().is_some()));
+        flags.extend(store.map(|store| format!("--cold={}", store.address())));
+        let mut nodes = self.nodes();
+        let command = nodes.command();
+        nodes.start_as(command, node, &flags)
     }
 }
 
 /// The ids of the two customer accounts of every region. The first pays, and the second is paid.
 pub(crate) const PAYER: u128 = 1;
 pub(crate) const PAYEE: u128 = 2;
+/// The id of every region's suspense account.
+pub(crate) const SUSPENSE: u128 = 9;
+/// The name of the decision cluster.
+pub(crate) const DECISIONS: &str = "decisions";
+/// The flags that keep the logs of the many nodes small.
+pub(crate) const SEGMENT: [&str; 2] = ["--segment", "16MiB"];
 
 /// Returns the ids of the two accounts that record a debt between regions: the one in the debtor's
 /// ledger, and the matching one in the creditor's.
@@ -76,8 +95,13 @@ pub(crate) struct Bank {
 }
 
 impl Bank {
-    /// Writes the certificates and the maps, and formats and starts all nodes.
-    pub(crate) fn open(options: &WorldOptions, atlas: &Atlas) -> Result<Self, BenchError> {
+    /// Writes the certificates and the maps, and formats and starts all nodes. The cluster with
+    /// the index `lost` gets a store.
+    pub(crate) fn open(
+        options: &WorldOptions,
+        atlas: &Atlas,
+        lost: Option<usize>,
+    ) -> Result<Self, BenchError> {
         let folder = make_folder(options.data_dir.as_deref())?;
         let mut bank = Self {
             regions: regions(options, atlas, folder.path())?,
@@ -86,6 +110,10 @@ impl Bank {
             stopped: Arc::clone(&options.stopped),
         };
         let folder = bank.folder.path().to_owned();
+        if let Some(region) = lost.map(|at| &mut bank.regions[at]) {
+            let store = || Store::new(None, Some(&folder), region.cluster);
+            region.stores = vec![store()?, store()?];
+        }
         let names: Vec<&str> = bank.regions.iter().map(|one| one.name.as_str()).collect();
         if let Some(first) = bank.regions.first() {
             first.nodes().certify_regions(&names, &folder)?;
@@ -94,18 +122,28 @@ impl Bank {
             check_stopped(&bank.stopped)?;
             let map = bank.map(index, atlas)?;
             let region = &bank.regions[index];
-            let path = folder.join(format!("{}.toml", region.name));
+            let path = bank.map_of(region);
             std::fs::write(&path, map).map_err(BenchError::file("writing", &path))?;
             for node in 0..region.sites.len() {
-                region.nodes().format(node, &["--segment", "16MiB"])?;
+                region.nodes().format(node, &SEGMENT)?;
             }
             (0..region.sites.len()).try_for_each(|node| region.start(node, &folder))?;
         }
         Ok(bank)
     }
 
-    /// Lists the account ids of a region: two for the debts with each other region, and its
-    /// customers'.
+    /// Returns the folder of the maps and the certificates.
+    pub(crate) fn folder(&self) -> &Path {
+        self.folder.path()
+    }
+
+    /// Returns the path of a cluster's map.
+    pub(crate) fn map_of(&self, region: &Region) -> PathBuf {
+        self.folder().join(format!("{}.toml", region.name))
+    }
+
+    /// Lists the account ids of a region: two for the debts with each other region, its customers'
+    /// and its suspense account.
     pub(crate) fn accounts(&self, at: usize) -> Vec<u128> {
         let region = &self.regions[at];
         let others = self
@@ -113,17 +151,20 @@ impl Bank {
             .iter()
             .filter(|other| other.cluster != region.cluster);
         let owed = others.flat_map(|other| [owed(region, other)[0], owed(other, region)[1]]);
-        owed.chain([PAYER, PAYEE]).collect()
+        owed.chain([PAYER, PAYEE, SUSPENSE]).collect()
     }
 
     /// Registers a customer's session with a region; `client` must be unique.
     pub(crate) fn register(&self, at: usize, client: u128) -> Result<Client, BenchError> {
         let region = &self.regions[at];
-        let mut options =
-            client::Options::new(region.cluster.into(), client, || SystemClock.now().0);
+        let (cluster, stopped) = match region.successor.get() {
+            None if !region.stores.is_empty() => (region.cluster, &region.is_gone),
+            successor => (*successor.unwrap_or(&region.cluster), &self.stopped),
+        };
+        let mut options = client::Options::new(cluster.into(), client, || SystemClock.now().0);
         options.attempts_max = 40;
         options.follows_leader = false;
-        options.stopped = Arc::clone(&self.stopped);
+        options.stopped = Arc::clone(stopped);
         Ok(Client::connect(&region.gateways[..1], options)?)
     }
 
@@ -183,13 +224,16 @@ impl Bank {
                 .regions
                 .iter()
                 .filter(|other| !other.decides && other.cluster != cluster);
-            let accounts =
-                others.map(|other| format!("{} = [{}]", other.name, owed(other, region)[1]));
-            let accounts: Vec<String> = accounts.collect();
-            let (first, accounts) = (region.ledger(), accounts.join(", "));
+            let table = |account: &dyn Fn(&Region) -> u128| {
+                let line = |other: &Region| format!("{} = [{}]", other.name, account(other));
+                Vec::from_iter(others.clone().map(line)).join(", ")
+            };
+            let claims = table(&|other| owed(other, region)[1]);
+            let debts = table(&|other| owed(region, other)[0]);
+            let (first, last) = (region.ledger(), region.ledger() + 999);
             map += &format!(
-                "ledgers = [\"{first}..{}\"]\naccounts_of = {{ {accounts} }}\n",
-                first + 999
+                "ledgers = [\"{first}..{last}\"]\naccounts_of = {{ {claims} }}\n\
+                 settlement = {{ {debts} }}\nsuspense = [{SUSPENSE}]\n"
             );
         }
         Ok(map)
@@ -215,7 +259,7 @@ fn regions(
     if options.decision_nodes > 0 {
         let ends: Vec<usize> = placed.iter().map(|(_, sites, _)| sites[0]).collect();
         let sites = atlas.between(&ends, options.decision_nodes as usize);
-        placed.push(("decisions".to_owned(), sites, true));
+        placed.push((DECISIONS.to_owned(), sites, true));
     }
     let region = |(cluster, (name, sites, decides)): (u64, (String, Vec<usize>, bool))| {
         let options = Options {
@@ -235,6 +279,9 @@ fn regions(
             peerings: free_addresses(sites.len())?,
             sites,
             nodes: Mutex::new(nodes),
+            stores: Vec::new(),
+            is_gone: Arc::default(),
+            successor: OnceLock::new(),
         })
     };
     (1..).zip(placed).map(region).collect()

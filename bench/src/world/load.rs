@@ -6,13 +6,15 @@ use crate::error::BenchError;
 use crate::options::Arrival;
 use crate::schedule::Schedule;
 use crate::world::bank::{Bank, PAYEE, PAYER, Region, owed};
+use crate::world::loss::Loss;
 use crate::world::outage::{Failure, Planned};
 use crate::world::{WorldOptions, check_stopped};
 use ledger::account::Account;
 use ledger::status::{CreateAccountStatus, CreateTransferStatus};
 use ledger::transfer::{Transfer, TransferFlags};
-use net::tigerbeetle::client::Client;
+use net::tigerbeetle::client::{Client, ClientError};
 use net::tigerbeetle::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
+use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::Duration;
 
@@ -59,13 +61,13 @@ pub(crate) fn transfers(id: u128, from: &Region, to: &Region) -> Vec<Transfer> {
     vec![first, transfer(id + 1, to, (is_owed, PAYEE))]
 }
 
-/// Runs the load, causes the planned outages during it, and returns all payments.
+/// Runs the load, causes the planned outages during it, and returns all payments and the loss.
 pub(crate) fn run(
     options: &WorldOptions,
     bank: &Bank,
     outages: &[Planned],
     clock: Clock,
-) -> Result<Vec<Payment>, BenchError> {
+) -> Result<(Vec<Payment>, Option<Loss>), BenchError> {
     let keepers: Vec<usize> = (0..bank.regions.len())
         .filter(|at| !bank.regions[*at].decides)
         .collect();
@@ -86,15 +88,13 @@ pub(crate) fn run(
     thread::scope(|scope| {
         let start = |load| scope.spawn(move || pay(bank, load, begin, clock));
         let sessions: Vec<_> = loads.into_iter().map(start).collect();
-        for (failure, time) in outages {
-            for (at, begins) in [(time.start, true), (time.end, false)] {
-                wait(bank, clock, begin + at)?;
-                match failure {
-                    Failure::Cut(region) => bank.cut(*region, begins),
-                    Failure::Deciders => bank.kill_deciders(begins)?,
-                }
+        let loss = disturb(bank, outages, begin, clock).inspect_err(|_| {
+            // No successor will come, so the sessions that wait for one must fail.
+            for region in &bank.regions {
+                region.is_gone.store(true, Ordering::Relaxed);
+                region.successor.get_or_init(|| region.cluster);
             }
-        }
+        })?;
         let mut payments = Vec::new();
         for session in sessions {
             let paid = session
@@ -102,8 +102,30 @@ pub(crate) fn run(
                 .map_err(|_| BenchError::Thread { thread: "customer" })?;
             payments.extend(paid?);
         }
-        Ok(payments)
+        Ok((payments, loss))
     })
+}
+
+/// Causes and ends the planned outages.
+fn disturb(
+    bank: &Bank,
+    outages: &[Planned],
+    begin: u64,
+    clock: Clock,
+) -> Result<Option<Loss>, BenchError> {
+    let mut loss: Option<Loss> = None;
+    for (failure, time) in outages {
+        for (at, begins) in [(time.start, true), (time.end, false)] {
+            wait(bank, clock, begin + at)?;
+            match (*failure, &mut loss) {
+                (Failure::Cut(region), _) => bank.cut(region, begins),
+                (Failure::Deciders, _) => bank.kill_deciders(begins)?,
+                (Failure::Lost(at), None) => loss = Some(Loss::strike(bank, at, begin, clock)?),
+                (Failure::Lost(_), Some(loss)) => loss.recover(bank, begin, clock)?,
+            }
+        }
+    }
+    Ok(loss)
 }
 
 /// One session, with its schedule and the regions between which it pays.
@@ -184,7 +206,15 @@ fn pay(bank: &Bank, mut load: Load, begin: u64, clock: Clock) -> Result<Vec<Paym
                 is_created: false,
             });
         }
-        let statuses = load.customer.create(CREATE_TRANSFERS, &events)?;
+        let statuses = match load.customer.create(CREATE_TRANSFERS, &events) {
+            // The region is lost, so these payments stay unconfirmed.
+            Err(ClientError::Stopped) if region.is_gone.load(Ordering::Relaxed) => {
+                region.successor.wait();
+                load.customer = bank.register(from, u128::from(place) + (1 << 64))?;
+                continue;
+            }
+            statuses => statuses?,
+        };
         let (answered, created) = (clock.now() - begin, CreateTransferStatus::Created.number());
         let each = statuses.chunks(events.len() / (payments.len() - first));
         for (payment, statuses) in payments[first..].iter_mut().zip(each) {

@@ -15,16 +15,24 @@ pub(crate) enum Failure {
     Cut(usize),
     /// A majority of the decision cluster is killed.
     Deciders,
+    /// All nodes and disks of the cluster with this index are lost. Its recovery ends the outage.
+    Lost(usize),
 }
 
 /// An outage with its start and end, in nanoseconds since the load began.
 pub(crate) type Planned = (Failure, Range<u64>);
 
 /// Divides a run into equal parts, of which every second one has a failure.
-pub(crate) fn plan(cut: Option<usize>, kills_deciders: bool, duration: Duration) -> Vec<Planned> {
+pub(crate) fn plan(
+    cut: Option<usize>,
+    kills_deciders: bool,
+    lost: Option<usize>,
+    duration: Duration,
+) -> Vec<Planned> {
     let failures = [
         cut.map(Failure::Cut),
         kills_deciders.then_some(Failure::Deciders),
+        lost.map(Failure::Lost),
     ];
     let failures: Vec<Failure> = failures.into_iter().flatten().collect();
     let part = nanos(duration) / (2 * failures.len() as u64 + 1);
@@ -83,10 +91,10 @@ pub struct Outage {
 #[test]
 fn failures_have_calm_before_between_and_after_them() {
     let run = Duration::from_nanos(300);
-    assert_eq!(plan(None, false, run), []);
-    assert_eq!(plan(None, true, run), [(Failure::Deciders, 100..200)]);
+    assert_eq!(plan(None, false, None, run), []);
+    assert_eq!(plan(None, true, None, run), [(Failure::Deciders, 100..200)]);
     assert_eq!(
-        plan(Some(1), true, run),
+        plan(Some(1), true, None, run),
         [(Failure::Cut(1), 60..120), (Failure::Deciders, 180..240)]
     );
 }

@@ -4,7 +4,7 @@ use crate::clock::nanos;
 use crate::report::SCHEMA_VERSION;
 use crate::world::WorldOptions;
 use crate::world::atlas::Atlas;
-use crate::world::bank::{Bank, Region};
+use crate::world::bank::{Bank, DECISIONS, Region};
 use crate::world::load::Payment;
 use crate::world::outage::{Failure, Fates, Outage, Paid, Planned};
 use serde::Serialize;
@@ -122,6 +122,9 @@ fn outage((failure, time): &Planned, regions: &[String], payments: &[Payment]) -
         what: match failure {
             Failure::Cut(region) => format!("{} cut off", regions[*region]),
             Failure::Deciders => "most deciders dead".to_owned(),
+            Failure::Lost(at) => {
+                format!("{} lost", regions.get(*at).map_or(DECISIONS, |name| name))
+            }
         },
         from_s: time.start as f64 / 1e9,
         to_s: time.end as f64 / 1e9,
@@ -220,6 +223,13 @@ impl WorldReport {
     /// Returns the result of the final verification as a sentence.
     pub(crate) fn verdict(&self) -> String {
         match self.is_sound() {
+            true if self
+                .outages
+                .iter()
+                .any(|outage| outage.what.ends_with(" lost")) =>
+            {
+                "proven: every payment is whole, absent or in suspense, and debts agree".to_owned()
+            }
             true => {
                 "proven: every payment is whole or absent, nothing is reserved, and debts agree"
                     .to_owned()

@@ -1,9 +1,10 @@
 //! The verification after the load: no money is reserved, every payment is complete or absent, and
-//! the debts between regions match.
+//! the debts between regions match. After a loss, a partial payment must be listed and in suspense.
 
 use crate::error::BenchError;
-use crate::world::bank::{Bank, owed};
+use crate::world::bank::{Bank, SUSPENSE, owed};
 use crate::world::load::Payment;
+use crate::world::loss::Loss;
 use ledger::account::Account;
 use ledger::transfer::Transfer;
 use net::tigerbeetle::client::Client;
@@ -26,7 +27,11 @@ struct Books {
 }
 
 /// Verifies the ledgers of all regions, and returns a description of each error.
-pub(crate) fn check(bank: &Bank, payments: &[Payment]) -> Result<Vec<String>, BenchError> {
+pub(crate) fn check(
+    bank: &Bank,
+    payments: &[Payment],
+    loss: Option<&Loss>,
+) -> Result<Vec<String>, BenchError> {
     let mut faults = Vec::new();
     let keepers = (0..bank.regions.len()).filter(|at| !bank.regions[*at].decides);
     let books = keepers.map(|at| look(bank, at, payments, &mut faults));
@@ -36,7 +41,7 @@ pub(crate) fn check(bank: &Bank, payments: &[Payment]) -> Result<Vec<String>, Be
             let (one, other) = (&bank.regions[debtor.at], &bank.regions[creditor.at]);
             let [owes, is_owed] = owed(one, other);
             let (owes, is_owed) = (debtor.account(owes), creditor.account(is_owed));
-            let (owes, is_owed) = (owes.credits_posted.get(), is_owed.debits_posted.get());
+            let (owes, is_owed) = (balance(&owes), -balance(&is_owed));
             if owes != is_owed {
                 let (one, other) = (&one.name, &other.name);
                 faults.push(format!(
@@ -45,25 +50,65 @@ pub(crate) fn check(bank: &Bank, payments: &[Payment]) -> Result<Vec<String>, Be
             }
         }
     }
-    let is_there = |at: usize, id: u128| {
-        let mut of_region = books.iter().filter(|books| books.at == at);
-        of_region.any(|books| books.transfers.contains(&id))
-    };
-    let halves = payments.iter().filter(|payment| {
-        let first = is_there(payment.from, payment.id);
-        let second = match payment.from == payment.to {
-            true => first,
-            false => is_there(payment.to, payment.id + 1),
-        };
-        first != second || payment.is_created && !first
-    });
-    let halves = halves.count();
-    if halves > 0 {
-        faults.push(format!(
-            "{halves} payments exist in only one region, or were confirmed and are missing"
-        ));
-    }
+    faults.extend(judge(&books, payments, loss));
     Ok(faults)
+}
+
+/// Returns an account's credits minus its debits.
+fn balance(account: &Account) -> i128 {
+    account.credits_posted.get() as i128 - account.debits_posted.get() as i128
+}
+
+/// Checks each payment against the books, which are in the order of the regions.
+fn judge(books: &[Books], payments: &[Payment], loss: Option<&Loss>) -> Vec<String> {
+    let mut unmatched = loss.map(|loss| loss.listed.clone()).unwrap_or_default();
+    // For each region, the debits and the credits that its suspense account must have.
+    let mut suspense = vec![[0; 2]; books.len()];
+    let (mut halves, mut missing) = (0, 0);
+    for payment in payments {
+        let second = payment.id + u128::from(payment.from != payment.to);
+        let parts = [(payment.to, second), (payment.from, payment.id)];
+        let are_there = parts.map(|(at, id)| books[at].transfers.contains(&id));
+        let is_lost = loss.is_some_and(|loss| {
+            let [restored, killed] = loss.period;
+            let answered = payment.due_ns + payment.latency_ns;
+            payment.from == loss.at && answered > restored && payment.due_ns <= killed
+        });
+        match are_there {
+            [true, true] => {}
+            [false, false] => missing += usize::from(payment.is_created && !is_lost),
+            [_, has_first] => {
+                let (at, id) = parts[usize::from(has_first)];
+                match unmatched.remove(&id) {
+                    true => suspense[at][usize::from(has_first)] += 1,
+                    false => halves += 1,
+                }
+            }
+        }
+    }
+    let differs = |books: &&Books| {
+        let account = books.account(SUSPENSE);
+        suspense[books.at] != [account.debits_posted.get(), account.credits_posted.get()]
+    };
+    let counts = [
+        (
+            halves,
+            "payments exist in only one region, and are not listed",
+        ),
+        (missing, "payments were confirmed and are missing"),
+        (
+            unmatched.len(),
+            "listed transfers belong to no partial payment",
+        ),
+        (
+            books.iter().filter(differs).count(),
+            "suspense accounts differ from the listed payments",
+        ),
+    ];
+    let wrong = counts.into_iter().filter(|(count, _)| *count > 0);
+    wrong
+        .map(|(count, what)| format!("{count} {what}"))
+        .collect()
 }
 
 impl Books {
@@ -132,4 +177,54 @@ fn settled(
         std::thread::park_timeout(POLL);
     }
     Ok((accounts, false))
+}
+
+#[test]
+fn a_payment_may_be_lost_only_with_its_region_and_partial_only_in_suspense() {
+    let payment = Payment {
+        id: 16,
+        from: 0,
+        to: 1,
+        due_ns: 5,
+        latency_ns: 1,
+        is_created: true,
+    };
+    let faults = |has_second: bool, debited: u128, loss: Option<&Loss>| {
+        let mut suspense = Account::new(SUSPENSE, 1, 1);
+        suspense.debits_posted = debited.into();
+        let books = |at, accounts, transfers| Books {
+            at,
+            accounts,
+            transfers,
+        };
+        let payee = books(
+            1,
+            vec![suspense],
+            has_second.then_some(17).into_iter().collect(),
+        );
+        judge(
+            &[books(0, Vec::new(), BTreeSet::new()), payee],
+            &[payment],
+            loss,
+        )
+        .join("; ")
+    };
+    let loss = |at, period, listed: &[u128]| Loss {
+        at,
+        period,
+        listed: listed.iter().copied().collect(),
+        ..Loss::default()
+    };
+    assert_eq!(faults(false, 0, Some(&loss(0, [5, 9], &[]))), "");
+    assert_eq!(faults(true, 1, Some(&loss(0, [5, 9], &[17]))), "");
+    for other in [
+        loss(1, [5, 9], &[]),
+        loss(0, [6, 9], &[]),
+        loss(0, [1, 4], &[]),
+    ] {
+        assert!(faults(false, 0, Some(&other)).contains("missing"));
+    }
+    assert!(faults(true, 0, None).contains("not listed"));
+    assert!(faults(true, 2, Some(&loss(0, [5, 9], &[17]))).contains("suspense"));
+    assert!(faults(false, 0, Some(&loss(0, [5, 9], &[17]))).contains("no partial"));
 }

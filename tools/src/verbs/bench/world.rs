@@ -9,7 +9,7 @@ use bench::world::{WorldOptions, picture};
 use clap::Args;
 
 use super::{Arguments, failure, stopped_by_signals};
-use crate::answer::{Answer, Exit, to_json};
+use crate::answer::{Answer, Exit, formatted};
 use crate::catalogue::usage;
 use crate::choices::Output;
 use crate::failure::Failure;
@@ -71,6 +71,11 @@ pub(crate) struct World {
     #[arg(long, requires = "world")]
     pub(crate) kill_deciders: bool,
 
+    /// Erase all nodes of this region, or of the decision cluster `decisions`, under load. It is
+    /// later restored from its backup under a new number, and reconciled
+    #[arg(long, value_name = "NAME", requires = "world")]
+    pub(crate) lose: Option<String>,
+
     /// Draw the report on a world map into this SVG file [default: world.svg, unless the output is
     /// JSON]
     #[arg(long, value_name = "FILE", requires = "world")]
@@ -125,19 +130,25 @@ fn measure(arguments: &Arguments, prefix: &Path, output: Output) -> Result<Answe
             .open(path);
         opened.map_err(|error| unwritable(path, error))?;
     }
-    let report = bench::world::run(&options);
-    let report = report.map_err(|error| failure(&error, &options.stopped))?;
+    let run = match &world.lose {
+        None => bench::world::run(&options)
+            .map(|report| (formatted(output, &report, ToString::to_string), report)),
+        Some(name) => bench::world::run_losing(&options, name)
+            .map(|all| (formatted(output, &all, ToString::to_string), all.world)),
+    };
+    let (text, report) = run.map_err(|error| failure(&error, &options.stopped))?;
     if let Some(path) = &world.picture {
         std::fs::write(path, picture::draw(&report)).map_err(|error| unwritable(path, error))?;
     }
     let text = match output {
-        Output::Text if world.picture.is_some() => report.to_string(),
         // The user did not request the picture, so a failure to write it is not an error.
-        Output::Text => match std::fs::write("world.svg", picture::draw(&report)) {
-            Ok(()) => format!("{report}drawn in world.svg\n"),
-            Err(error) => format!("{report}not drawn in world.svg: {error}\n"),
-        },
-        Output::Json => to_json(&report),
+        Output::Text if world.picture.is_none() => {
+            match std::fs::write("world.svg", picture::draw(&report)) {
+                Ok(()) => format!("{text}drawn in world.svg\n"),
+                Err(error) => format!("{text}not drawn in world.svg: {error}\n"),
+            }
+        }
+        _ => text,
     };
     let exit = match report.is_sound() {
         true => Exit::Done,
