@@ -30,6 +30,8 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("systemctl enable", ".ci/packages"),
 ];
 const MEASUREMENTS: [&str; 2] = ["docs/benchmarks.md", "docs/performance.md"];
+/// The page whose sections are run one by one, because each begins with another disaster.
+const DISASTERS: &str = "docs/disasters.md";
 const ALONE: [&str; 4] = ["unshare", "--user", "--map-root-user", "--net"];
 
 const PRELUDE: &str = "set -e
@@ -121,7 +123,7 @@ fn every_command_runs_as_it_stands() {
     for page in pages() {
         let mut lines = lines(&page);
         lines.retain(|line| !ELSEWHERE.iter().any(|(start, _)| line.starts_with(start)));
-        if MEASUREMENTS.contains(&page.name.as_str()) != measures {
+        if MEASUREMENTS.contains(&page.name.as_str()) != measures || page.name == DISASTERS {
             continue;
         }
         long.extend(lines.extract_if(.., |line| measures || is_for_the_checkout(line)));
@@ -131,6 +133,42 @@ fn every_command_runs_as_it_stands() {
     }
     long.retain(|line| (measures || is_asked("all")) && fails_in_the_checkout(line));
     assert!(long.is_empty(), "failed: {long:#?}");
+}
+
+/// Each procedure runs after the example that precedes it, between its functions in `disasters.sh`.
+#[test]
+fn every_command_for_a_disaster_recovers_from_it() {
+    if !(is_asked("registry") && has_namespaces()) {
+        return crate::skipping::skip("QUORATE_PAGES=registry", "it also needs namespaces");
+    }
+    let read = |path| fs::read_to_string(root().join(path)).expect(path);
+    let (page, functions) = (read(DISASTERS), read("tools/tests/pages/disasters.sh"));
+    let (mut example, mut scripts) = (String::new(), Vec::new());
+    for section in page.split("\n## ").skip(1) {
+        let (heading, text) = section.split_once('\n').expect("a section has text");
+        let (name, text) = (heading.to_lowercase().replace(' ', "_"), text.to_owned());
+        let blocks = Page {
+            name: name.clone(),
+            text,
+        }
+        .blocks("sh");
+        let steps = blocks.join(&format!("\nbetween_{name}\n"));
+        match heading.starts_with("The example") {
+            true => example = steps,
+            false => scripts.push(format!("{example}\nbefore_{name}\n{steps}\nafter_{name}")),
+        }
+    }
+    let rows = page.lines().filter(|line| line.starts_with("| ["));
+    assert_eq!(scripts.len(), rows.count());
+    std::thread::scope(|scope| {
+        for scripts in scripts.chunks(4) {
+            let run = |script: &String| {
+                let output = run_in_a_folder(&format!("{PRELUDE}\n{functions}\n{script}"));
+                check(script, &output);
+            };
+            scope.spawn(move || scripts.iter().for_each(run));
+        }
+    });
 }
 
 #[test]
