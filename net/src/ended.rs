@@ -69,9 +69,10 @@ fn write_refusal(f: &mut fmt::Formatter<'_>, refusal: Refusal) -> fmt::Result {
             "it supports none of the protocol versions {min} to {max}; upgrade the older side"
         ),
         Refusal::UnknownNode(node) => write!(f, "node {node} is no member of this cluster"),
-        Refusal::LayoutDiffers(_) => {
-            f.write_str("its members, groups, limits or rules differ from those of this node")
-        }
+        Refusal::LayoutDiffers(_) => f.write_str(
+            "its members, groups, limits or rules differ from those of this node, \
+                 or the two were not restored to the same time of one backup",
+        ),
         Refusal::WrongCore { core, cores } => {
             write!(
                 f,

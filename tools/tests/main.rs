@@ -42,6 +42,7 @@ mod regions;
 mod repairs;
 mod restarts;
 mod restored_regions;
+mod restoring;
 mod roles;
 mod secrets;
 mod skipping;

@@ -106,7 +106,11 @@ pub fn restore(
         let run = Run::open(options, record.backup, true, report)?;
         // A standby that was still running has saved a later time when it stopped.
         if run.time() == at {
-            return run.finish();
+            match run.finish() {
+                // The checkpoint is damaged, so the store is needed after all.
+                Err(RestoreFailure::Replay(ReplayError::File(_))) => {}
+                result => return result,
+            }
         }
     }
     let attempt = || {
@@ -122,7 +126,9 @@ pub fn restore(
         run.advance(&mut source, route.expect("nothing cancels it"))?;
         run.finish()
     };
-    attempt().map_err(|error: RestoreFailure| error.offering(saved_at))
+    // A standby may have saved a later time since the record was read.
+    let saved_at = || Record::read(&options.dir).ok()??.saved_at();
+    attempt().map_err(|error: RestoreFailure| error.offering(saved_at()))
 }
 
 /// Keeps the folder as a standby, which applies every new moment of the backup. It returns when a

@@ -634,6 +634,25 @@ mod tests {
         assert!(!folder.core_dir(2).exists());
     }
 
+    #[test]
+    fn a_founder_of_a_restored_cluster_without_its_state_counts_as_a_new_disk() {
+        let origin = crate::config::origin::Origin::noted_in("# restored 7 8 9");
+        for (founders, origin, lacks) in [(2, origin, true), (1, origin, false), (2, None, false)] {
+            let dir = tempfile::tempdir().expect("a temporary folder");
+            format_with::<EngineError>(dir.path(), &options(), (founders, origin), |_, _| Ok(()))
+                .expect("an empty folder can be formatted");
+            let folder = Folder::open(dir.path(), None).expect("it was formatted");
+            folder.mark_encrypted().expect("it can be written");
+            assert!(super::is_marked_encrypted(dir.path()));
+            assert_eq!(super::origin_of(dir.path()), origin);
+            fs::create_dir(folder.archive_dir(1)).expect("room for a folder");
+            let manifest = shard::manifest::manifest_name(1, raft::ids::Index(1));
+            fs::write(folder.archive_dir(1).join(manifest.to_string()), "").expect("room");
+            let found = [0, 1].map(|core| folder.lacks_restored_state(core));
+            assert_eq!(found, [lacks, false]);
+        }
+    }
+
     /// The worked example of docs/formats-folder.md is what `format` writes.
     #[test]
     fn the_documented_example_is_true() {

@@ -14,7 +14,7 @@ use jiff::tz::TimeZone;
 use serde::Serialize;
 use wal::archive::ArchiveError;
 
-use self::display::Display;
+use self::display::{Display, TARGET};
 use crate::answer::{Answer, SCHEMA_VERSION, formatted};
 use crate::catalogue::{Entry, cold, disk, restore as entries, usage};
 use crate::choices::Output;
@@ -145,7 +145,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     let report = |progress: restore::Progress<'_>| display.show(&progress);
     if arguments.follow {
         restore::follow(&options, &|| false, &report).map_err(|error| failure(&error, &place))?;
-        log::info!("the standby has stopped, because another process takes over");
+        log::info!(target: TARGET, "the standby has stopped, because another process takes over");
         return Ok(Answer::done(String::new()));
     }
     let origin = restore::restore(&options, at, &report);
@@ -309,7 +309,10 @@ pub(super) fn failure(error: &RestoreFailure, dir: &str) -> Failure {
         )
         | RestoreFailure::Replay(ReplayError::Object(cause)) => (of_object(cause), "--from"),
         RestoreFailure::Route(_) => (&entries::TIME_NOT_RESTORED, "--from and --at"),
-        RestoreFailure::Replay(ReplayError::Disk(ArchiveError::Full)) => (&disk::DISK_FULL, dir),
+        RestoreFailure::Replay(ReplayError::Disk(ArchiveError::Full)) => {
+            let fix = "free space on that file system, and repeat the command".to_owned();
+            return Failure::new(&disk::DISK_FULL, error.to_string(), dir).with_fix(vec![fix]);
+        }
         RestoreFailure::Replay(ReplayError::Disk(cause)) => match cause.shortage() {
             Some(shortage) => return Failure::of_shortage(shortage, &error.to_string(), dir),
             None => (&disk::DISK_FAILED, dir),

@@ -10,6 +10,9 @@ use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use crate::catalogue::cold;
 use crate::moment::SECOND;
 
+/// The name that the log shows before each line.
+pub(super) const TARGET: &str = "quorate";
+
 /// The time between two lines of the same kind, in nanoseconds.
 const SAID_AGAIN_NS: u64 = 10 * SECOND;
 
@@ -56,9 +59,11 @@ impl Display {
             }
             Progress::PassedOver(error) => {
                 self.bar
-                    .suspend(|| log::warn!("{error}; the restore does without it"));
+                    .suspend(|| log::warn!(target: TARGET, "{error}; the restore does without it"));
             }
-            Progress::Saved(time) => log::debug!("the standby has saved {}", utc(time)),
+            Progress::Saved(time) => {
+                log::debug!(target: TARGET, "the standby has saved {}", utc(time))
+            }
             _ => {}
         }
     }
@@ -75,9 +80,10 @@ impl Display {
         };
         if now.saturating_sub(said.1) >= patience {
             *said = (kind, now);
-            self.bar.suspend(|| log::log!(level, "{text}"));
+            self.bar
+                .suspend(|| log::log!(target: TARGET, level, "{text}"));
         } else if kind == "following" {
-            log::debug!("{text}");
+            log::debug!(target: TARGET, "{text}");
         }
     }
 }

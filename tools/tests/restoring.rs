@@ -1,0 +1,476 @@
+//! Tests `quorate restore` and its standby against the backup of a real node.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+
+use engine::{Client, GroupId, Layout, NodeAddress};
+use ledger::account::Account;
+use ledger::instruction::operation;
+use ledger::transfer::Transfer;
+use serde_json::Value;
+use zerocopy::{FromBytes, IntoBytes};
+
+use crate::operator::{Node, format};
+use crate::ports::free_nodes;
+use crate::processes::{
+    CLUSTER, Ends, client, create_accounts, create_transfers, output_of, quorate, signal,
+    transfers, until,
+};
+
+/// The number of the restored clusters.
+const NEW: u64 = 6;
+
+/// A folder with a running node of two groups, and the store of its backup.
+struct Site {
+    old: Option<Node>,
+    client: Client,
+    address: SocketAddr,
+    /// The flags that name the store and its keys.
+    from: String,
+    base: tempfile::TempDir,
+}
+
+impl Site {
+    fn new(is_encrypted: bool) -> Self {
+        let (base, nodes) = (tempfile::tempdir().unwrap(), free_nodes(1, 1));
+        let (dir, key) = (base.path().join("old"), base.path().join("key"));
+        format(&dir, "1", &list(&nodes), &["--groups", "2"]);
+        let mut store = format!("file://{}/store", base.path().display());
+        if is_encrypted {
+            assert!(
+                quorate(&["keys", "new"])
+                    .arg(&key)
+                    .status()
+                    .unwrap()
+                    .success()
+            );
+            store += &format!(" --keys file:{}", key.display());
+        }
+        let flags = format!("--cold-every 100ms --cold {store}");
+        let old = Node::start(&dir, &Vec::from_iter(flags.split(' ')));
+        let address = nodes[0].address;
+        let mut client = client(&Layout::new(CLUSTER, nodes, 1, 2), 1);
+        create_accounts(&mut client);
+        let (old, from) = (Some(old), format!("--from {store}"));
+        Self {
+            old,
+            client,
+            address,
+            from,
+            base,
+        }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.base.path().join(name)
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = quorate(&Vec::from_iter(line.split_whitespace()));
+        command.current_dir(self.base.path()).stderr(Stdio::piped());
+        command
+    }
+
+    fn run(&self, line: &str) -> Output {
+        output_of(&mut self.command(line))
+    }
+
+    #[track_caller]
+    fn json(&self, line: &str) -> Value {
+        let output = self.run(&format!("{line} --output json"));
+        assert!(output.status.success(), "{line}: {output:?}");
+        serde_json::from_slice(&output.stdout).unwrap()
+    }
+
+    /// Runs a command that must fail with all these words, and returns its message.
+    #[track_caller]
+    fn refused(&self, line: &str, words: &[&str]) -> String {
+        let output = self.run(line);
+        let said = String::from_utf8_lossy(&output.stderr).into_owned();
+        let has_all = words.iter().all(|word| said.contains(word));
+        assert!(!output.status.success() && has_all, "{line}\n{said}");
+        said
+    }
+
+    /// Returns the command that restores a node, without its time and folder.
+    fn restore(&self, node: u32, nodes: &[NodeAddress]) -> String {
+        let (from, nodes) = (&self.from, list(nodes));
+        format!("restore {from} --cluster {NEW} --node {node} --nodes {nodes} --segment 4MiB")
+    }
+
+    /// Makes the transfers up to the id `last`, and returns the time of that one once it is stored.
+    fn pay(&mut self, first: u128, last: u128) -> String {
+        for batch in transfers(first, last + 1 - first).chunks(8_000) {
+            create_transfers(&mut self.client, batch);
+        }
+        let time = backup::catalog::utc(timestamp(&mut self.client, last));
+        let probe = format!(
+            "{} --at {time} --data-dir probe",
+            self.restore(1, &free_nodes(1, 1))
+        );
+        until("the backup has the transfers", || {
+            self.run(&probe).status.success()
+        });
+        fs::remove_dir_all(self.path("probe")).unwrap();
+        time
+    }
+
+    /// Returns the inode and the time of the last change of every file below a folder.
+    fn files(&self, folder: impl AsRef<Path>) -> BTreeMap<PathBuf, (u64, i64)> {
+        let mut all = BTreeMap::new();
+        for file in fs::read_dir(self.base.path().join(folder))
+            .unwrap()
+            .flatten()
+        {
+            match file.metadata() {
+                Ok(about) if about.is_dir() => all.extend(self.files(file.path())),
+                Ok(about) => drop(all.insert(file.path(), (about.ino(), about.mtime_nsec()))),
+                Err(_) => {}
+            }
+        }
+        all
+    }
+
+    /// Starts the only node of a restored cluster, and returns the balance of its second account.
+    fn paid_in(&self, dir: &str, nodes: &[NodeAddress], flags: &[&str]) -> u128 {
+        let _node = Node::start(&self.path(dir), flags);
+        paid(&mut client(&Layout::new(NEW, nodes.to_vec(), 1, 2), 2))
+    }
+}
+
+fn list(nodes: &[NodeAddress]) -> String {
+    let nodes = nodes
+        .iter()
+        .map(|node| format!("{}={}", node.id, node.address));
+    Vec::from_iter(nodes).join(",")
+}
+
+fn timestamp(client: &mut Client, id: u128) -> u64 {
+    let found = client.request(
+        GroupId(0),
+        operation::LOOKUP_TRANSFERS,
+        id.as_bytes().to_vec(),
+    );
+    Transfer::read_from_bytes(&found.unwrap())
+        .unwrap()
+        .timestamp
+        .get()
+}
+
+fn paid(client: &mut Client) -> u128 {
+    let found = client.request(
+        GroupId(0),
+        operation::LOOKUP_ACCOUNTS,
+        2_u128.as_bytes().to_vec(),
+    );
+    Account::read_from_bytes(&found.unwrap())
+        .unwrap()
+        .credits_posted
+        .get()
+}
+
+#[test]
+fn restored_nodes_form_a_cluster_that_refuses_other_histories_and_takes_new_disks() {
+    let mut site = Site::new(false);
+    let (early, late) = (site.pay(1, 10), site.pay(11, 20));
+    let changes = site
+        .run(&format!("changes --addresses {}", site.address))
+        .stdout;
+    let cursors = changes
+        .lines()
+        .map(|line| serde_json::from_str::<Value>(&line.unwrap()));
+    let cursors =
+        Vec::from_iter(cursors.map(|it| it.unwrap()["cursor"].as_str().unwrap().to_owned()));
+    site.old = None;
+    let (stored, mut nodes) = (site.files("store"), free_nodes(4, 2));
+    let (spare, first) = (nodes.pop().unwrap().address, nodes[0].address);
+    let restored = site.json(&format!(
+        "{} --cores 2 --at {early} --data-dir 1",
+        site.restore(1, &nodes)
+    ));
+    let second = restored["other_nodes"][0].as_str().unwrap();
+    let second = second.replace("quorate ", "").replace("DIR", "2");
+    assert_eq!(site.json(&second)["state"], restored["state"]);
+    site.json(&format!(
+        "{} --cores 2 --at {late} --data-dir late",
+        site.restore(3, &nodes)
+    ));
+    let flags = format!("--cluster {NEW} --node 3 --segment 4MiB");
+    site.json(&format!(
+        "format {flags} --nodes {} --cores 2 --groups 2 --data-dir empty",
+        list(&nodes)
+    ));
+
+    let start = |dir: &str| Node::start(&site.path(dir), &[]);
+    let (mut one, two) = (start("1"), start("2"));
+    one.says(&format!("restored from cluster {CLUSTER} at {early}"));
+    let mut new = client(&Layout::new(NEW, nodes.clone(), 2, 2), 1);
+    assert_eq!(paid(&mut new), 10);
+    for dir in ["late", "empty"] {
+        start(dir).says("not restored to the same time");
+    }
+    create_transfers(&mut new, &transfers(11, 10));
+    assert_eq!(paid(&mut new), 20, "the lost transfers can be sent again");
+
+    let changes = format!("changes --addresses {first}");
+    site.refused(&format!("{changes} --cluster {CLUSTER}"), &["E4"]);
+    site.refused(&format!("{changes} --after {}", cursors[10]), &["restored"]);
+    let after_the_cut = site.run(&format!("{changes} --after {}", cursors[9]));
+    assert_eq!(after_the_cut.stdout.lines().count(), 10);
+
+    let join = format!("format --join {first} --segment 4MiB");
+    site.json(&format!(
+        "{join} --node 3 --address {} --data-dir 3",
+        nodes[2].address
+    ));
+    site.json(&format!("{join} --node 4 --address {spare} --data-dir 4"));
+    let (_three, _four) = (start("3"), start("4"));
+    site.json(&format!(
+        "members --addresses {first} --replace 2=4={spare}"
+    ));
+    drop((one, two));
+    // Only the replaced disk and the new member are left.
+    nodes[1] = NodeAddress {
+        id: 4,
+        address: spare,
+    };
+    assert_eq!(paid(&mut client(&Layout::new(NEW, nodes, 2, 2), 2)), 20);
+    assert_eq!(site.files("store"), stored);
+}
+
+#[test]
+fn bad_input_is_refused_with_its_cause_and_creates_nothing() {
+    let (mut site, nodes) = (Site::new(false), free_nodes(1, 1));
+    site.pay(1, 10);
+    let restore = format!("{} --data-dir new", site.restore(1, &nodes));
+    fs::create_dir(site.path("store-empty")).unwrap();
+    for (line, words) in [
+        (
+            format!("{restore} --at 2020-01-01"),
+            ["E6202", "the oldest time"],
+        ),
+        (
+            format!("{restore} --at 2200-01-01"),
+            ["E6202", "the newest time"],
+        ),
+        (format!("{restore} --at someday"), ["E1", "--at"]),
+        (
+            format!("{restore} --from-cluster 9"),
+            ["E6204", "cluster 5"],
+        ),
+        (
+            restore.replace("--cluster 6", "--cluster 5"),
+            ["E6203", "cluster 5"],
+        ),
+        (restore.replace("--node 1", "--node 2"), ["E1", "not among"]),
+        (
+            restore.replace("/store", "/store-empty"),
+            ["E6202", "is empty"],
+        ),
+        (
+            restore.replace("/store", "/missing"),
+            ["E6001", "no folder"],
+        ),
+        (
+            restore.replace("dir new", "dir old"),
+            ["E3003", "not empty"],
+        ),
+        (
+            "restore --take-over --data-dir new".to_owned(),
+            ["E6207", "no standby"],
+        ),
+    ] {
+        site.refused(&line, &words);
+        assert!(
+            !site.path("new").exists() && !site.path("missing").exists(),
+            "{line}"
+        );
+    }
+}
+
+#[test]
+fn a_restored_cluster_has_a_backup_of_its_own_which_no_standby_mistakes_for_the_old_one() {
+    let (mut site, nodes) = (Site::new(false), free_nodes(1, 1));
+    site.pay(1, 10);
+    let restore = site.restore(1, &nodes);
+    let saved = Standby::start(&site, &nodes, "standby").says("the standby has saved ");
+    site.json(&format!(
+        "{} --data-dir 8",
+        restore.replace("--cluster 6", "--cluster 8")
+    ));
+    let store = format!("file://{}", site.path("store-8").display());
+    let eight = Node::start(
+        &site.path("8"),
+        &["--cold", &store, "--cold-every", "100ms"],
+    );
+    let restore = restore.replace(&site.from, &format!("--from {store}"));
+    let again = format!("{restore} --from-cluster 8 --data-dir again");
+    until("the restored cluster has a backup", || {
+        site.run(&again).status.success()
+    });
+    drop(eight);
+    site.refused(
+        &format!("{restore} --data-dir standby"),
+        &["E6205", "another cluster"],
+    );
+    assert_eq!(site.paid_in("again", &nodes, &[]), 10);
+
+    // The standby's own time needs no store, unless its checkpoint is damaged.
+    let mut snapshots = site.files("standby");
+    snapshots.retain(|path, _| path.to_string_lossy().contains("/image-"));
+    fs::write(snapshots.keys().next().unwrap(), "damage").unwrap();
+    site.json(&format!(
+        "restore --take-over --at {saved} --data-dir standby"
+    ));
+    assert_eq!(site.paid_in("standby", &nodes, &[]), 10);
+}
+
+#[test]
+fn a_damaged_object_leaves_nothing_that_starts_and_the_offered_time_works() {
+    let mut site = Site::new(false);
+    let (early, nodes) = (site.pay(1, 10), free_nodes(1, 1));
+    let before = site.files("store");
+    let late = site.pay(11, 20);
+    site.old = None;
+    let restore = format!("{} --data-dir new", site.restore(1, &nodes));
+    // The damage is found only by the replay, when the folder has been begun.
+    let mut newer = site.files("store");
+    newer.retain(|path, _| {
+        !before.contains_key(path) && path.to_string_lossy().contains("/segments/")
+    });
+    for path in newer.keys() {
+        let mut bytes = fs::read(path).unwrap();
+        *bytes.iter_mut().nth_back(9).unwrap() ^= 1;
+        fs::write(path, bytes).unwrap();
+    }
+    let said = site.refused(
+        &format!("{restore} --at {late}"),
+        &["E6003", "/segments/", "damaged"],
+    );
+    site.refused("start --data-dir new", &["E6201"]);
+    let format = format!(
+        "format --data-dir new --cluster 6 --node 1 --nodes {}",
+        list(&nodes)
+    );
+    site.refused(&format, &["E6201"]);
+    site.refused(
+        &format!("{restore} --at {early} --cores 2"),
+        &["E6205", "1 cores"],
+    );
+    let nearest = said
+        .split("--at ")
+        .last()
+        .unwrap()
+        .split_whitespace()
+        .next();
+    site.json(&format!("{restore} --at {}", nearest.unwrap()));
+    site.refused(&restore, &["E6206"]);
+    assert_eq!(site.paid_in("new", &nodes, &[]), 10);
+    if let Some(older) = std::env::var_os("OLDER_QUORATE") {
+        let mut start = Command::new(older);
+        let said = start
+            .args(["start", "--data-dir"])
+            .arg(site.path("new"))
+            .output();
+        assert!(String::from_utf8_lossy(&said.unwrap().stderr).contains("E3005"));
+    }
+}
+
+/// A running `quorate restore --follow`.
+struct Standby(Ends, std::io::Lines<BufReader<std::process::ChildStderr>>);
+
+impl Standby {
+    fn start(site: &Site, nodes: &[NodeAddress], dir: &str) -> Self {
+        let line = format!("{} --follow --data-dir {dir}", site.restore(1, nodes));
+        let mut command = site.command(&line);
+        let mut child = command.env("QUORATE_LOG", "debug").spawn().unwrap();
+        let log = BufReader::new(child.stderr.take().unwrap());
+        Self(Ends(child), log.lines())
+    }
+
+    /// Reads the log up to a line with `part`, and returns the rest of that line.
+    #[track_caller]
+    fn says(&mut self, part: &str) -> String {
+        let mut lines = self.1.by_ref().map(Result::unwrap);
+        let rest = lines.find_map(|line| Some(line.split_once(part)?.1.to_owned()));
+        rest.expect("the standby says it before it ends")
+    }
+
+    fn reaches(&mut self, time: &str) {
+        let parse = |text: &str| text.parse::<jiff::Timestamp>().unwrap();
+        while parse(self.says("the standby is at ").split(',').next().unwrap()) < parse(time) {}
+    }
+}
+
+#[test]
+fn an_encrypted_standby_outlives_kills_and_outages_and_takes_over_with_or_without_the_store() {
+    let (mut site, nodes) = (Site::new(true), free_nodes(1, 1));
+    let keys = format!("file:{}", site.path("key").display());
+    site.pay(1, 70_000);
+    let without_keys = site
+        .restore(1, &nodes)
+        .replace(&format!("--keys {keys}"), "");
+    site.refused(&format!("{without_keys} --data-dir none"), &["E6004"]);
+    let mut standbys = ["running", "killed", "alone"].map(|dir| Standby::start(&site, &nodes, dir));
+    let saved = standbys
+        .each_mut()
+        .map(|one| one.says("the standby has saved "));
+    let chapters = || {
+        let mut files = site.files("running");
+        files.retain(|path, _| path.to_string_lossy().contains("/chapter-"));
+        files
+    };
+    let fetched = chapters();
+    assert_eq!(fetched.len(), 1);
+    let second = format!("{} --follow --data-dir running", site.restore(1, &nodes));
+    site.refused(&second, &["E3004"]);
+    site.refused("start --data-dir running", &["E6201"]);
+    drop(standbys);
+
+    fs::rename(site.path("store"), site.path("away")).unwrap();
+    signal(site.old.as_ref().unwrap().child.0.id(), "-STOP");
+    // The node may have made the folder again before it was stopped.
+    drop(fs::remove_dir_all(site.path("store")));
+    let mut running = Standby::start(&site, &nodes, "running");
+    running.says("cannot follow");
+    let take_over = format!("restore --take-over --keys {keys} --data-dir");
+    site.refused(
+        &format!("{take_over} alone"),
+        &["E6002", &format!("--at {}", saved[2])],
+    );
+    site.json(&format!("{take_over} alone --at {}", saved[2]));
+    fs::rename(site.path("away"), site.path("store")).unwrap();
+    signal(site.old.as_ref().unwrap().child.0.id(), "-CONT");
+
+    running.reaches(&site.pay(70_001, 70_010));
+    site.old = None;
+    site.refused(&format!("{take_over} running --at 2020-01-01"), &["E6202"]);
+    site.refused("restore --take-over --data-dir running", &["E6004"]);
+    assert!(
+        running.0.0.try_wait().unwrap().is_none(),
+        "a refused take-over stops no standby"
+    );
+    let taken = site.json(&format!("{take_over} running"));
+    assert!(running.0.0.wait().unwrap().success());
+    assert_eq!(
+        site.json(&format!("{take_over} killed"))["state"],
+        taken["state"]
+    );
+    let fresh = site.json(&format!("{} --data-dir fresh", site.restore(1, &nodes)));
+    assert_eq!(
+        (&fresh["time"], &fresh["state"]),
+        (&taken["time"], &taken["state"])
+    );
+    let mut kept = site.files("running");
+    kept.retain(|path, _| fetched.contains_key(path));
+    assert_eq!(kept, fetched);
+
+    site.refused("start --data-dir running", &["--keys"]);
+    assert_eq!(site.paid_in("running", &nodes, &["--keys", &keys]), 70_010);
+    assert_eq!(site.paid_in("alone", &nodes, &["--keys", &keys]), 70_000);
+}
