@@ -2,19 +2,19 @@
 
 use ledger::instruction::operation;
 use ledger::status::{CreateResult, CreateTransferStatus as S};
-use ledger::transaction::State;
+use ledger::transaction::{Reserve, State};
 use ledger::transfer::{Transfer, TransferFlags};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 use transaction::carrier::Carrier;
 use transaction::mutants::{Mutant, plant};
-use transaction::reconcile::{Obstacle, Options, Outcome, Report};
+use transaction::reconcile::{Obstacle, Options, Outcome, Reconciler, Report, Step};
 use transaction::regions::Regions;
 use transaction::{Ask, address};
-use zerocopy::IntoBytes;
+use zerocopy::{FromBytes, IntoBytes};
 
 use crate::restored_bank::{
-    Bank, CUSTOMER, DECIDER, FEES, OWED_BY, Payment, Place, SUSPENSE, ledger_of,
+    Bank, CUSTOMER, DECIDER, FEES, OWED_BY, OWED_TO, Payment, Place, SUSPENSE, ledger_of,
 };
 use crate::world::transfer;
 
@@ -221,7 +221,7 @@ fn payments_in_flight_and_the_edge_of_the_period_raise_no_alarm() {
         (0..30).for_each(|_| traffic.step());
         let mut options = Options::new(traffic.bank.now);
         options.since = traffic.bank.now - 20_000_000;
-        let reconciler = transaction::reconcile::Reconciler::new(&traffic.bank.map, options);
+        let reconciler = Reconciler::new(&traffic.bank.map, options);
         let mut answer = |ask: &Ask| {
             (0..traffic.below(4)).for_each(|_| traffic.step());
             traffic.bank.ask(ask)
@@ -342,6 +342,106 @@ fn missing_accounts_and_a_short_period_leave_the_loss_reported() {
     let report = bank.reconcile_with(options, Bank::ask).expect("all answer");
     assert!(report.missed.is_some() && !report.is_settled() && bank.reports_a_loss());
     assert!(bank.reconcile().is_settled() && !bank.reports_a_loss());
+}
+
+#[test]
+fn a_debt_on_an_account_that_the_map_omits_is_not_called_settled() {
+    for (groups, payees) in [(1, &[IN][..]), (2, &[IN]), (1, &[US, IN])] {
+        let mut bank = Bank::new([groups; 3], false);
+        let (moment, payment) = (bank.moment(IN.0), bank.payment(DE, payees, 7));
+        bank.pay(1, &payment);
+        bank.restore(IN.0, moment, true);
+        let complete = bank.map.clone();
+        let text = complete.to_toml().replacen("[\"12\"", "[\"77\"", 1);
+        bank.map = Regions::parse(text.as_bytes()).expect("a good map");
+        let unlisted = Obstacle::NoSettlementAccount("r0".to_owned());
+        assert_eq!(bank.reconcile().cases[0].obstacle, Some(unlisted));
+        bank.map = complete;
+        assert!(bank.reconcile().is_settled() && bank.books_agree());
+    }
+}
+
+#[test]
+fn a_map_that_omits_a_former_number_settles_nothing() {
+    for (lost, former) in [(DE, 1), (US, 2)] {
+        let (mut bank, _) = with_lost_payment(lost, &[US], true);
+        let text = bank.map.to_toml().replace("succeeds", "#");
+        bank.map = Regions::parse(text.as_bytes()).expect("a good map");
+        let report = bank.reconcile();
+        assert!(!report.is_settled());
+        assert_eq!(report.unknown, [former].into());
+        let text = format!("lost = [{former}]\n{text}");
+        bank.map = Regions::parse(text.as_bytes()).expect("a good map");
+        assert!(bank.reconcile().is_settled());
+    }
+}
+
+#[test]
+fn a_part_with_no_count_or_too_low_a_count_hides_no_loss() {
+    for count in [0, 1] {
+        let mut bank = Bank::new([1; 3], false);
+        let (moment, payment) = (bank.moment(IN.0), bank.payment(US, &[DE, IN], 7));
+        let (_, mut carrier) = bank.coordinator(1, &payment);
+        for _ in 0..2 {
+            let answer = |mut ask: Ask| {
+                if ask.group == bank.address(DE) {
+                    let (head, _) = Reserve::mut_from_prefix(&mut ask.body).expect("a head");
+                    let mut context = head.context();
+                    context.groups.set(count);
+                    *head = head.with_context(context);
+                }
+                bank.ask_from(US.0, &ask)
+            };
+            let answers = Vec::from_iter(carrier.asks().into_iter().map(answer));
+            carrier.answered(&answers).expect("valid answers");
+        }
+        while !bank.advance(US.0, &mut carrier) {}
+        assert!(bank.reconcile().cases.is_empty());
+        bank.restore(IN.0, moment, true);
+        assert_eq!(bank.reconcile().cases.len(), 1);
+        assert!(bank.books_agree());
+    }
+}
+
+#[test]
+fn a_second_loss_clears_the_other_side_of_a_transfer_between_two_settlement_accounts() {
+    let mut bank = Bank::new([1; 3], false);
+    let moments = [IN, US].map(|place| (place.0, bank.moment(place.0)));
+    let mut payment = bank.payment(DE, &[US, IN], 7);
+    payment.remove(2);
+    payment[0].1.debit_account_id.set(OWED_BY + 1);
+    payment[0].1.credit_account_id.set(OWED_TO + 2);
+    assert_eq!(bank.pay(1, &payment), [S::Created; 3]);
+    for ((lost, moment), balances) in moments.into_iter().zip([[-7, 0, 7], [0, 0, 0]]) {
+        bank.restore(lost, moment, true);
+        for _ in 0..2 {
+            assert!(bank.reconcile().is_settled());
+            let kinds = [OWED_BY + 1, OWED_TO + 2, SUSPENSE];
+            assert_eq!(kinds.map(|kind| bank.balance(DE.0, kind)), balances);
+        }
+    }
+}
+
+#[test]
+fn two_reconciliations_at_once_book_each_entry_once() {
+    for seed in 0..SEEDS / 4 {
+        let mut traffic = Traffic::new(seed);
+        traffic.lose();
+        traffic.bank.now += 2 * traffic.bank.map.patience_ns;
+        let begin = || Reconciler::new(&traffic.bank.map, Options::new(traffic.bank.now));
+        let mut runs = vec![(begin(), Vec::new()), (begin(), Vec::new())];
+        while !runs.is_empty() {
+            let at = traffic.below(runs.len());
+            let (mut run, answers) = runs.swap_remove(at);
+            match run.step(answers) {
+                Step::Ask(asks) => {
+                    runs.push((run, asks.iter().map(|ask| traffic.bank.ask(ask)).collect()));
+                }
+                Step::Done(report) => assert!(report.expect("all answer").is_settled()),
+            }
+        }
+        assert!(traffic.bank.books_agree(), "seed {seed}");
+    }
 }
 
 #[test]

@@ -2,16 +2,18 @@
 //!
 //! A counter-entry moves a posted amount from a settlement account to the ledger's suspense
 //! account. No customer's account changes. Its id follows from the payment's number, the original
-//! transfer and the number of refused attempts, so no run books it twice.
+//! transfer and the number of earlier attempts, so no run books it twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ledger::account::Account;
 use ledger::instruction::operation;
 use ledger::status::{CreateResult, CreateTransferStatus};
+use ledger::transaction::State;
 use ledger::transfer::Transfer;
 
 use crate::reconcile::exchange::{ByGroup, Exchange};
+use crate::reconcile::payment::{Payment, named_groups};
 use crate::reconcile::{Case, Entry, Interrupted, Leg, Obstacle};
 use crate::regions::{Region, Regions};
 use crate::{address, numbers};
@@ -90,11 +92,40 @@ impl Bookkeeper {
         })
     }
 
+    /// Returns whether whole regions have lost a payment, and the map does not say on which account
+    /// the others have recorded their debt with one of them.
+    fn has_unlisted_debt(&self, legs: &[Leg], payment: &Payment) -> bool {
+        let groups: BTreeSet<u64> = legs.iter().map(|leg| leg.group).collect();
+        let groups_in = |region: &Region| {
+            let is_own = |group: &&u64| address::cluster(**group) == region.cluster as u32;
+            groups.iter().filter(is_own).count() as u64
+        };
+        let gone: BTreeSet<&str> = payment
+            .parts(State::Posted)
+            .flat_map(|(_, part)| named_groups(part))
+            .filter_map(|group| self.map.answering_for(address::cluster(group)))
+            .filter(|region| groups_in(region) == 0)
+            .map(|region| region.name.as_str())
+            .collect();
+        // Otherwise the transfer on the settlement account may itself be in a lost part.
+        let mut present = legs.iter().map(|leg| self.region_of(leg));
+        let are_intact = gone.len() >= payment.lacking(&self.map)
+            || present.all(|region| groups_in(region) == region.groups);
+        let listed: BTreeSet<&str> = legs
+            .iter()
+            .flat_map(|leg| self.counterparties(leg))
+            .flatten()
+            .filter(|name| self.map.named(name).is_some_and(|one| groups_in(one) == 0))
+            .collect();
+        are_intact && (listed.is_empty() || !gone.is_subset(&listed))
+    }
+
     /// Returns, for each leg, whether its debit account and its credit account must be cleared.
     ///
     /// A debt between two regions stands if both have certainly kept all their parts. Any other
     /// debt is cleared wherever it is recorded, which makes both sides agree whichever part is gone.
-    fn sides(&self, legs: &[Leg], lacking: usize) -> Result<Vec<[bool; 2]>, Obstacle> {
+    fn sides(&self, case: &Case, payment: &Payment) -> Result<Vec<[bool; 2]>, Obstacle> {
+        let (legs, lacking) = (&case.legs, payment.lacking(&self.map));
         let counterparties: Vec<_> = legs.iter().map(|leg| self.counterparties(leg)).collect();
         let mut present: BTreeMap<&str, (&Region, BTreeSet<u64>, bool)> = BTreeMap::new();
         for (leg, named) in legs.iter().zip(&counterparties) {
@@ -108,6 +139,12 @@ impl Bookkeeper {
             if !settles && self.map.recovery(region).settlement.is_empty() {
                 return Err(Obstacle::NoSettlementAccount(region.name.clone()));
             }
+        }
+        if let Some(payer) = self.map.answering_for(address::owner(case.number))
+            && present.contains_key(payer.name.as_str())
+            && self.has_unlisted_debt(legs, payment)
+        {
+            return Err(Obstacle::NoSettlementAccount(payer.name.clone()));
         }
         // An account that several regions share does not prove that one of them took part.
         let named = counterparties
@@ -152,11 +189,14 @@ impl Bookkeeper {
         })
     }
 
-    /// Books the counter-entries of partial payments, each of which lacks the given number of parts.
-    pub(super) async fn book(&self, mut cases: Vec<(&mut Case, usize)>) -> Result<(), Interrupted> {
+    /// Books the counter-entries of partial payments.
+    pub(super) async fn book(
+        &self,
+        mut cases: Vec<(&mut Case, &Payment)>,
+    ) -> Result<(), Interrupted> {
         let mut dues = Vec::new();
-        for (at, (case, lacking)) in cases.iter_mut().enumerate() {
-            match self.sides(&case.legs, *lacking) {
+        for (at, (case, payment)) in cases.iter_mut().enumerate() {
+            match self.sides(case, payment) {
                 Ok(all) => {
                     let cleared = all
                         .into_iter()
@@ -173,23 +213,28 @@ impl Bookkeeper {
             }
         }
         let mut cases: Vec<&mut Case> = cases.into_iter().map(|(case, _)| case).collect();
-        self.find_earlier(&mut cases, &dues).await?;
-        dues.retain(|due| cases[due.case].legs[due.leg].entry.is_none());
+        self.find_earlier(&mut cases, &mut dues).await?;
+        dues.retain(|due| due.sides.contains(&true));
         while !dues.is_empty() {
             dues = self.attempt(&mut cases, dues).await?;
         }
         Ok(())
     }
 
-    /// Adds the counter-entries that earlier runs have booked to their legs.
-    async fn find_earlier(&self, cases: &mut [&mut Case], dues: &[Due]) -> Result<(), Interrupted> {
+    /// Adds the counter-entries that earlier runs have booked to their legs, and leaves only the
+    /// sides due that they have not cleared. A second loss can add a side.
+    async fn find_earlier(
+        &self,
+        cases: &mut [&mut Case],
+        dues: &mut [Due],
+    ) -> Result<(), Interrupted> {
         let (mut asked, mut places) = (ByGroup::new(), BTreeMap::new());
-        for due in dues {
+        for (at, due) in dues.iter().enumerate() {
             let (number, leg) = (cases[due.case].number, &cases[due.case].legs[due.leg]);
             for attempt in 0..ATTEMPTS_LOOKED_UP {
                 let id = numbers::counter_entry(number, leg.transfer.id.get(), attempt);
                 asked.entry(leg.group).or_default().push(id);
-                places.insert((leg.group, id), due);
+                places.insert((leg.group, id), (at, attempt));
             }
         }
         let found: ByGroup<Transfer> = self
@@ -198,12 +243,16 @@ impl Bookkeeper {
             .await?;
         for (group, transfers) in found {
             for transfer in transfers {
-                let due = places.get(&(group, transfer.id.get()));
-                let due = due.ok_or(Interrupted { group })?;
+                let place = places.get(&(group, transfer.id.get()));
+                let &(at, attempt) = place.ok_or(Interrupted { group })?;
+                let due = &mut dues[at];
                 let leg = &mut cases[due.case].legs[due.leg];
                 if (transfer.user_data_128, transfer.amount)
                     == (leg.transfer.id, leg.transfer.amount)
                 {
+                    due.sides[0] &= transfer.credit_account_id != leg.transfer.debit_account_id;
+                    due.sides[1] &= transfer.debit_account_id != leg.transfer.credit_account_id;
+                    due.attempt = due.attempt.max(attempt + 1);
                     leg.entry = Some(Entry {
                         transfer,
                         is_new: false,

@@ -19,10 +19,21 @@ pub(super) fn keeps_ledgers(map: &Regions, group: u64) -> bool {
     region.is_some_and(|region| !region.decides)
 }
 
+/// Returns the addresses of the gate and of the partner, as far as a part has recorded them.
+pub(super) fn named_groups(part: &PaymentPart) -> impl Iterator<Item = u64> {
+    let both = [part.gate.get(), part.partner.get()].into_iter();
+    both.filter(|group| ![0, address::NOWHERE].contains(group))
+}
+
+/// Returns the clusters that a part names, but that the map neither has nor succeeds.
+pub(super) fn strangers(map: &Regions, part: &PaymentPart) -> impl Iterator<Item = u32> {
+    let clusters = named_groups(part).map(address::cluster);
+    clusters.filter(|cluster| map.answering_for(*cluster).is_none())
+}
+
 /// Returns whether a posted part tells how many others exist, and the map still has their regions.
 pub(super) fn is_comparable(map: &Regions, part: &PaymentPart) -> bool {
-    let is_known = |group: u64| group == 0 || map.current_address(group).is_some();
-    part.groups.get() > 0 && is_known(part.gate.get()) && is_known(part.partner.get())
+    part.groups.get() > 0 && strangers(map, part).next().is_none()
 }
 
 impl Payment {
@@ -42,12 +53,12 @@ impl Payment {
             self.parts(State::Posted)
                 .filter(|(group, _)| keeps_ledgers(map, *group))
         };
-        match posted().next() {
-            Some((_, part)) if posted().all(|(_, part)| is_comparable(map, part)) => {
-                (part.groups.get() as usize).saturating_sub(posted().count())
-            }
-            _ => 0,
+        if posted().any(|(_, part)| strangers(map, part).next().is_some()) {
+            return 0;
         }
+        // A group below level 5 records no count, and a coordinator with an old map states too few.
+        let groups = posted().map(|(_, part)| part.groups.get()).max();
+        (groups.unwrap_or(0) as usize).saturating_sub(posted().count())
     }
 
     /// Returns whether the payment has an open part that no coordinator is about to end.

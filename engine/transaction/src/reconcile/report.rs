@@ -14,6 +14,9 @@ pub struct Report {
     /// The number of posted parts that cannot be compared, because they were posted below level 5
     /// or with a cluster that has left the map.
     pub unchecked: u64,
+    /// The clusters that payments of the period name, but the map does not, not even in `succeeds`
+    /// or in `lost`. Any of those payments may be partial.
+    pub unknown: BTreeSet<u32>,
     /// The payments that needed a repair, oldest first.
     pub cases: Vec<Case>,
     /// The timestamp of the oldest payment that a partner lacks, if it lies before the period.
@@ -27,7 +30,9 @@ impl Report {
     /// Returns whether every payment is whole, absent, or booked to suspense accounts.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        self.missed.is_none() && self.cases.iter().all(|case| case.obstacle.is_none())
+        self.missed.is_none()
+            && self.unknown.is_empty()
+            && self.cases.iter().all(|case| case.obstacle.is_none())
     }
 }
 

@@ -15,7 +15,7 @@ use zerocopy::IntoBytes;
 
 use crate::reconcile::booking::Bookkeeper;
 use crate::reconcile::exchange::{ByGroup, Exchange};
-use crate::reconcile::payment::{Payment, is_comparable, keeps_ledgers};
+use crate::reconcile::payment::{Payment, is_comparable, keeps_ledgers, named_groups, strangers};
 use crate::reconcile::{Case, Interrupted, Leg, Obstacle, Options, Outcome, Report};
 use crate::regions::Regions;
 use crate::{Ask, address};
@@ -117,6 +117,9 @@ impl Run {
             let mut page: Vec<PaymentPart> =
                 self.exchange.one(group, list, filter.as_bytes()).await?;
             let end = page.pop_if(|last| last.number.get() == 0);
+            let unknown = page.iter().flat_map(|part| strangers(&self.map, part));
+            let unknown = unknown.filter(|cluster| !self.map.has_lost(*cluster));
+            self.report.unknown.extend(unknown);
             let listed = page.len();
             page.retain(|part| is_comparable(&self.map, part));
             self.report.checked += page.len() as u64;
@@ -135,8 +138,7 @@ impl Run {
     async fn suspects(&self, group: u64, page: &[PaymentPart]) -> Result<Vec<u128>, Interrupted> {
         let mut asked = ByGroup::new();
         for part in page {
-            let named = [part.gate, part.partner].map(|one| self.map.current_address(one.get()));
-            for other in named.into_iter().flatten() {
+            for other in named_groups(part).filter_map(|one| self.map.current_address(one)) {
                 if other != group && self.keepers.contains(&other) {
                     asked.entry(other).or_default().push(part.number.get());
                 }
@@ -207,8 +209,8 @@ impl Run {
             .iter_mut()
             .filter(|case| is_partial(case) && case.obstacle.is_none());
         let partial = partial.map(|case| {
-            let lacking = suspects[&case.number].payment.lacking(&self.map);
-            (case, lacking)
+            let payment = &suspects[&case.number].payment;
+            (case, payment)
         });
         bookkeeper.book(partial.collect()).await?;
         self.cases

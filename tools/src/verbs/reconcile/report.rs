@@ -106,7 +106,10 @@ impl Report {
                 name(*cluster)
             )
         });
-        let remaining: Vec<String> = missed.into_iter().chain(undismissed).collect();
+        let unknown = found.unknown.iter().map(|cluster| {
+            format!("the payments with cluster {cluster} were not checked, because the map lacks it; name it in `succeeds` or in `lost`")
+        });
+        let remaining: Vec<String> = unknown.chain(missed).chain(undismissed).collect();
         let needs_writes = |case: &reconcile::Case| {
             let mut entries = case.legs.iter().filter_map(|leg| leg.entry);
             case.outcome != Outcome::Partial || entries.any(|entry| entry.is_new)
