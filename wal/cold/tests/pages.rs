@@ -422,6 +422,37 @@ fn chores_merge_and_expire_inside_pages_and_leave_no_garbage() {
 }
 
 #[test]
+fn a_writer_that_missed_a_root_keeps_no_link_to_a_leaf_which_that_root_gave_up() {
+    let mut tier = Tier::new(Counted::default(), false, 1 << 20);
+    tier.allow_pages(GROUP, PageSizes::new(8, 64));
+    let mut known = Manifest::empty(GROUP);
+    let mut expiring = line(9, 16);
+    expiring.retention = Retention::Until(5);
+    let fill = |tier: &mut Tier<Counted>, mut known: Manifest, number| {
+        while known.number < number {
+            let index = known.last_index() + 1;
+            known = put(tier, known, line(index, index));
+        }
+        known
+    };
+    // The first leaf shrinks to one line, and the checkpoint after that joins it with the next line.
+    for (number, merged) in [(64, line(1, 8)), (128, expiring)] {
+        known = fill(&mut tier, known, number);
+        known = put(&mut tier, known, merged);
+    }
+    fill(&mut tier, known.clone(), 192);
+    let root = tier.store().names("/roots/").pop().unwrap();
+    let flip = |bytes: &mut Vec<u8>| bytes[45] ^= 1;
+    tier.store().memory.damage(&root, flip);
+    let job = tier.publish_around(Change::Expire(9), known, FAR..=FAR);
+    known = published(&mut tier, job);
+    tier.store().memory.damage(&root, flip);
+    fill(&mut tier, known, 256);
+    sweep(&mut tier).expect("nothing is lost");
+    assert!(read(&mut tier).damaged_pages().is_empty());
+}
+
+#[test]
 fn leaves_that_merges_have_shrunk_are_joined() {
     let mut tier = Tier::new(Counted::default(), false, 1 << 20);
     tier.allow_pages(GROUP, PageSizes::new(8, 64));

@@ -204,6 +204,8 @@ enum PublishState {
     Edit,
     /// Opens the pages that this edit touches, and applies it. The flag is true for a checkpoint.
     Apply(Edit, bool),
+    /// Opens the small leaves that an unreadable root has given up, and that a sweep will delete.
+    Refill,
     /// Opens the pages that the change depends on, in this copy of the manifest.
     Decide(Manifest),
     /// Opens the pages that our own edit touches, and applies it to this copy of the manifest.
@@ -400,6 +402,12 @@ impl Publish {
         }
     }
 
+    /// Returns whether the root of this checkpoint is worth reading. Older ones are passed over,
+    /// since a sweep may have deleted them.
+    const fn is_root_read(&self, number: u64) -> bool {
+        self.newest - number < SNAPSHOT_EVERY
+    }
+
     fn read_edit(&self, bytes: &[u8]) -> PublishState {
         let number = self.known.number + 1;
         let (edit, root) = match Edit::decode_with_root(bytes, self.known.group, number) {
@@ -409,9 +417,8 @@ impl Publish {
         if matches!(&self.change, Change::Put(put) if edit.swept.contains(&put.segment.object())) {
             return self.failed(number, ManifestError::Swept);
         }
-        // Older roots are passed over, since a sweep may have deleted them.
         match root {
-            Some(hash) if self.newest - number < SNAPSHOT_EVERY => PublishState::Root(Root {
+            Some(hash) if self.is_root_read(number) => PublishState::Root(Root {
                 number,
                 hash,
                 failures: 0,
@@ -427,6 +434,9 @@ impl Publish {
         }
         if is_checkpoint {
             self.known.pass_checkpoint();
+            if self.is_root_read(edit.number) {
+                return PublishState::Refill;
+            }
         }
         self.follow()
     }
@@ -512,6 +522,9 @@ impl Publish {
             PublishState::Apply(edit, _) => {
                 opener.open(&mut self.known, |known| known.link_touched_by(edit))
             }
+            PublishState::Refill => {
+                opener.open(&mut self.known, |known| known.link_to_refill(sizes))
+            }
             PublishState::Decide(copy) => {
                 opener.open(copy, |copy| self.change.next_page(copy, self.bounds))
             }
@@ -573,6 +586,7 @@ impl Job for Publish {
             self.state = match std::mem::replace(&mut self.state, confused) {
                 PublishState::Apply(edit, is_checkpoint) => self.apply(&edit, is_checkpoint),
                 PublishState::Decide(copy) => self.decide(copy),
+                PublishState::Refill => self.follow(),
                 PublishState::Prepare(edit, next) => self.prepare(edit, next),
                 PublishState::Pack(edit, loose) => {
                     let mut packed = loose.clone();
