@@ -1,6 +1,8 @@
 //! Kills three nodes with SIGKILL while they seal and upload segments, and checks that every entry
 //! remains readable, also from the object store.
 
+mod other_stores;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
