@@ -10,7 +10,7 @@
 //! - A group's chores run after its retention, which says how much of the log may expire.
 
 mod procedures;
-mod shared;
+mod sides;
 mod survey;
 
 use std::cell::{Cell, RefMut};
@@ -32,7 +32,7 @@ use shard::history::offload::{LookupOutcome, LookupResult, StoreCounts, Upload, 
 use shard::history::orders::Event;
 
 use self::procedures::Queue;
-use self::shared::Side;
+use self::sides::Side;
 use crate::runner::Runner;
 use crate::state::File;
 use crate::uploads::Files;

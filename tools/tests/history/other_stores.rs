@@ -53,7 +53,7 @@ fn an_empty_store_gets_a_whole_backup_and_then_takes_nothing_from_another_histor
         let nth = batches.next().expect("endless");
         create_transfers(&mut first, &large_transfers(1 + nth * 8_000, 8_000));
         nth > 10
-            && status(address)["counts"]["entries_released"]
+            && status(address)["counters"]["entries_released"]
                 .as_u64()
                 .expect("a counter")
                 > 0

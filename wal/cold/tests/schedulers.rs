@@ -139,7 +139,7 @@ fn add(sum: &mut SchedulerCounts, scheduler: &mut Scheduler<Shared>) {
 }
 
 /// Two nodes alternate as leader, are killed at random, and both run chores. Every entry that has a
-/// receipt and has not expired must be in the store.
+/// receipt must be in the store for the whole retention, counted from when it was first offered.
 #[test]
 fn chores_of_several_nodes_killed_at_any_step_lose_nothing() {
     let mut sum = SchedulerCounts::default();
@@ -182,7 +182,6 @@ fn chores_of_several_nodes_killed_at_any_step_lose_nothing() {
                 busy[which] = false;
                 if let Ok(receipt) = result {
                     let segment = receipt.segment;
-                    // The retention begins with the upload, at the earliest when it is first offered.
                     for index in segment.first..=segment.last {
                         told.entry(index).or_insert(offered[&segment.first]);
                     }
