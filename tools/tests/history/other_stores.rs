@@ -62,7 +62,7 @@ fn an_empty_store_gets_a_whole_backup_and_then_takes_nothing_from_another_histor
 
     let node = start(&dir, &new);
     until("there is a moment", || {
-        !files(&new.join("v2/moments")).is_empty()
+        try_status(address).unwrap_or_default()["beside"]["backup"]["newest_ns"].is_u64()
     });
     drop(node);
     assert!(!files(&new.join("v2/0000000000000000/chapters")).is_empty());

@@ -234,6 +234,7 @@ impl SealedSegments {
             let is_elsewhere = rest.is_none_or(|(first, last)| {
                 self.files.iter().any(|other| {
                     other.first != file.first
+                        && !self.is_parted_before(other, file.first)
                         && !gone.contains(&other.first)
                         && other.first <= first
                         && last <= other.last
@@ -246,14 +247,28 @@ impl SealedSegments {
         gone
     }
 
+    /// Returns whether the store has entries of this file that come before `index`, so that the
+    /// file cannot be uploaded together with the entries from there on.
+    fn is_parted_before(&self, file: &SealedSegment, index: u64) -> bool {
+        let mut stored = self.stored.all().iter();
+        stored.any(|(_, end)| (file.first..index).contains(end))
+    }
+
     /// Returns the first file with entries that are not in the object store, and the range of those
     /// entries.
+    ///
+    /// If the store has entries from the middle of the file, the range is the part after them. The
+    /// part before them comes later, because its file will replace the whole one.
     pub(crate) fn next_to_store(&self) -> Option<(&SealedSegment, (u64, u64))> {
-        let mut rests = self.files.iter().filter_map(|file| {
-            let rest = self.stored.rest_of(file.first, file.last);
-            rest.map(|rest| (file, rest))
-        });
-        rests.next()
+        self.files.iter().find_map(|file| {
+            let (first, last) = self.stored.rest_of(file.first, file.last)?;
+            let mut stored = self.stored.all().iter();
+            let Some((_, end)) = stored.rfind(|(begin, _)| (first..last).contains(begin)) else {
+                return Some((file, (first, last)));
+            };
+            let is_cut = self.files.iter().any(|other| other.first == end + 1);
+            (!is_cut).then_some((file, (end + 1, last)))
+        })
     }
 
     /// Finds at least `least` small adjacent files that can be merged into one file of at most
@@ -361,6 +376,22 @@ mod tests {
         let twins = sealed(&[(1, 20), (2, 20)], &[(1, 1)]);
         assert_eq!(twins.unneeded(&nobody), [1], "one of two stays");
         assert_eq!(twins.next_to_store().expect("a rest").1, (2, 20));
+    }
+
+    #[test]
+    fn a_file_whose_middle_is_stored_is_stored_from_its_end() {
+        let next = |files: &[(u64, u64)], stored: &[(u64, u64)]| {
+            let sealed = sealed(files, stored);
+            assert!(!sealed.unneeded(&|_| false).contains(&7));
+            sealed
+                .next_to_store()
+                .map(|(file, rest)| (file.first, rest))
+        };
+        assert_eq!(next(&[(7, 32)], &[(14, 22)]), Some((7, (23, 32))));
+        let cut = [(7, 32), (23, 32)];
+        assert_eq!(next(&cut[..1], &[(14, 32)]), Some((7, (7, 13))));
+        assert_eq!(next(&cut, &[(14, 22)]), Some((23, (23, 32))));
+        assert_eq!(sealed(&cut, &[(14, 22)]).unneeded(&|_| false), [0_u64; 0]);
     }
 
     #[test]
