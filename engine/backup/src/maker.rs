@@ -51,6 +51,8 @@ pub struct Settings {
     pub groups: u64,
     /// The nanoseconds between two moments while the groups change.
     pub every: u64,
+    /// The age in nanoseconds at which the state of a changing group is followed by a new one.
+    pub state_every: u64,
     /// The retention of moments.
     pub policy: Policy,
     /// The nanoseconds between two removals of old moments.
@@ -65,6 +67,7 @@ impl Settings {
             source,
             groups,
             every: 2 * SECOND,
+            state_every: 3_600 * SECOND,
             policy: Policy::Keep,
             thin_every: 3_600 * SECOND,
         }

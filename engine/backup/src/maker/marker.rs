@@ -19,7 +19,6 @@ use zerocopy::little_endian::U64;
 use super::{Draft, Groups, Obstacle, SECOND, Shared};
 use crate::moment::{Mark, Moment, StoredMoment};
 use crate::mutants::{Mutant, is_planted};
-use crate::name::HOUR_NS;
 use crate::runner::InOrder;
 
 /// The number of groups that are asked concurrently.
@@ -191,7 +190,8 @@ impl<'a> Marker<'a> {
         let is_coming = known.marks.snapshot_at > summary.highest_seen
             && self.shared.store.now() - known.asked_at < SNAPSHOT_PATIENCE_NS;
         let age = (summary.newest).map(|state| self.last_time.saturating_sub(state.time));
-        let is_stale = summary.is_far_behind || age.is_none_or(|age| age > HOUR_NS);
+        let is_old = age.is_none_or(|age| age > self.shared.settings.state_every);
+        let is_stale = summary.is_far_behind || is_old;
         !is_coming && (summary.lacks_base || is_stale && known.has_changed_by(u64::MAX))
     }
 
