@@ -19,6 +19,7 @@ use backup::runner::Runner;
 use bytes::Bytes;
 use cold::key::{FileKeeper, KeyKeeper};
 use cold::location::Location;
+use cold::offload::Policy;
 use cold::store::remote::Remote;
 use ledger::instruction::operation::GET_MARKS;
 use ledger::mark::Marks;
@@ -184,6 +185,11 @@ impl Moments {
         let mut settings = Settings::new(source, layout.groups);
         (settings.every, settings.policy) = (self.every_ns, self.cold.stay.policy());
         settings.thin_every = u64::try_from(self.cold.chores_every.as_nanos()).unwrap_or(u64::MAX);
+        if let Policy::Expire(seconds) | Policy::Lock(seconds) = settings.policy {
+            // Log expires only up to a state, so a short period needs frequent states.
+            let quarter = seconds.saturating_mul(250_000_000);
+            settings.state_every = settings.state_every.min(quarter);
+        }
         settings
     }
 
