@@ -1,5 +1,10 @@
 //! Tests `quorate restore` and its standby against the backup of a real node.
 
+#![allow(
+    clippy::unwrap_used,
+    reason = "a failed unwrap in a helper fails its test"
+)]
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader};

@@ -1,5 +1,10 @@
 //! Tests of backup and restore against a store in memory.
 
+#![allow(
+    clippy::unwrap_used,
+    reason = "a failed unwrap in a helper fails its test"
+)]
+
 mod catalog;
 
 mod common;

@@ -40,7 +40,7 @@ fn damage_to_any_object_is_found_with_and_without_keys() {
     for name in encrypted().names("v2/") {
         let mut history = encrypted();
         history.damage(&name);
-        assert_eq!(verify(&mut history, true).unwrap().1, [name.clone()]);
+        assert_eq!(verify(&mut history, true).unwrap().1, [name.as_str()]);
         let other = FileKeeper::parse(&format!("other {}", "cd".repeat(32))).unwrap();
         let memory = std::mem::take(history.runner.objects());
         *history.runner.objects() = memory.with_keeper(Box::new(other));
