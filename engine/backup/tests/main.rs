@@ -6,20 +6,12 @@
 )]
 
 mod catalog;
-
-mod common;
-
 mod cut;
 mod history;
-
 mod maker;
-
 mod objects;
-
 mod replay;
-
 mod retention;
-
+mod simulated_time;
 mod uploader;
-
 mod verification;

@@ -14,7 +14,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 
 use self::cluster::{Cluster, SECOND};
-use crate::common::EPOCH;
+use crate::simulated_time::EPOCH;
 
 const DAY: i64 = 86_400 * SECOND as i64;
 

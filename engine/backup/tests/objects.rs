@@ -11,8 +11,8 @@ use cold::name::ContentHash;
 use cold::store::memory::Memory;
 use proptest::prelude::*;
 
-use crate::common::{EPOCH, finish};
 use crate::history::History;
+use crate::simulated_time::{EPOCH, finish};
 
 fn encrypted() -> Runner<Memory> {
     let keeper = FileKeeper::parse(&format!("first {}", "ab".repeat(32))).unwrap();

@@ -23,7 +23,7 @@ use shard::offload::Upload;
 use shard::sealed_segments::History;
 use wal::archive::Name;
 
-use crate::common::{EPOCH, finish};
+use crate::simulated_time::{EPOCH, finish};
 
 const CLUSTER: u128 = 49;
 const SECOND: u64 = 1_000_000_000;

@@ -30,7 +30,7 @@ use sealed::{Entry, SegmentSpec, SegmentWriter, Taken};
 use transaction::Ask;
 use zerocopy::IntoBytes;
 
-use crate::common::EPOCH;
+use crate::simulated_time::EPOCH;
 
 pub(super) const SECOND: u64 = 1_000_000_000;
 const STEP: u64 = SECOND / 50;
