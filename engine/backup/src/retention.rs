@@ -33,6 +33,9 @@ const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 const MONTH: u64 = 30 * DAY;
 
+/// The most by which the clock is believed to be ahead of the newest moment.
+const CLOCK_LEAD_MAX: u64 = HOUR;
+
 /// The number of objects that are removed or locked concurrently.
 const AT_ONCE: usize = 8;
 
@@ -55,25 +58,23 @@ async fn horizon(store: &Store, policy: Policy) -> Result<Option<Horizon>, Objec
     let Some(period) = period_of(policy) else {
         return Ok(None);
     };
-    let start = store.wall().saturating_sub(period);
-    let mut from = Some(start);
+    let Some(newest) = newest_moment(store, u64::MAX).await? else {
+        return Ok(None);
+    };
+    // A clock that jumps ahead must not expire the whole backup.
+    let now = store.wall().min(newest.saturating_add(CLOCK_LEAD_MAX));
+    let time = now.saturating_sub(period).min(newest);
+    let mut from = Some(time);
     while let Some(earliest) = from
         && let Some(found) = oldest_moment(store, earliest).await?
     {
-        if let Some(moment) = read_moment(store, found).await? {
-            let time = start;
-            return Ok(Some(Horizon { time, moment }));
+        match StoredMoment::get(store, found).await {
+            Ok(moment) => return Ok(Some(Horizon { time, moment })),
+            Err(error) if error.is_loss() => from = found.checked_add(1),
+            // Millions of later moments may have the same key, so none of them is tried.
+            Err(error) if error.is_of_keys() => break,
+            Err(error) => return Err(error),
         }
-        from = found.checked_add(1);
-    }
-    let mut from = Some(start);
-    while let Some(latest) = from
-        && let Some(time) = newest_moment(store, latest).await?
-    {
-        if let Some(moment) = read_moment(store, time).await? {
-            return Ok(Some(Horizon { time, moment }));
-        }
-        from = time.checked_sub(1);
     }
     Ok(None)
 }

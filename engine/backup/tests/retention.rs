@@ -6,10 +6,12 @@ use backup::catalog::RouteError;
 use backup::error::ObjectError;
 use backup::name::{self, Owner, StateName};
 use backup::retention::{thin_group, thin_moments};
-use backup::runner::Procedure;
+use backup::runner::{Procedure, Runner};
 use backup::state::{self, Block, State};
 use cold::jobs::publish::Change;
+use cold::key::FileKeeper;
 use cold::offload::Policy;
+use cold::store::memory::Memory;
 use cold::store::{Outcome, Task};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
@@ -102,7 +104,7 @@ fn expiry_keeps_the_base_of_the_period_and_the_newest_moment_whatever_their_age(
     assert_eq!(history.periods(), [(START + 12 * HOUR, history.wall)]);
     let newest = history.step(HOUR);
     history.wall += 400 * DAY;
-    assert_eq!(history.thin(policy), states[7].index);
+    assert_eq!(history.thin(Policy::Expire(60)), states[7].index);
     assert_eq!(
         (history.moments(), history.hours_of_states()),
         (vec![newest], vec![24])
@@ -110,6 +112,54 @@ fn expiry_keeps_the_base_of_the_period_and_the_newest_moment_whatever_their_age(
     assert_eq!(history.route(None).unwrap().time, newest);
     let refusal = history.route(Some(START + 23 * HOUR)).unwrap_err();
     assert!(matches!(refusal, RouteError::TooEarly { .. }), "{refusal}");
+}
+
+#[test]
+fn a_clock_that_jumps_ahead_expires_at_most_an_hour_too_much() {
+    let (mut history, policy) = (History::new(1), Policy::Expire(10 * 3_600));
+    history.states_every(3, 8);
+    let now = history.wall;
+    history.wall += 400 * DAY;
+    history.thin(policy);
+    assert_eq!(history.periods(), [(now - 9 * HOUR, now)]);
+}
+
+#[test]
+fn nothing_expires_and_little_is_read_while_the_horizon_cannot_be_decrypted() {
+    let keeper = |text: String| Box::new(FileKeeper::parse(&text).unwrap());
+    let memory = Memory::new().with_keeper(keeper(format!("old {}", "ab".repeat(32))));
+    let mut history = History::on(Runner::new(memory, true), 1);
+    history.states_every(1, 40);
+    let memory = std::mem::take(history.runner.objects());
+    *history.runner.objects() = memory.with_keeper(keeper(format!("new {}", "cd".repeat(32))));
+    let (policy, before) = (
+        Policy::Expire(30 * 3_600),
+        history.runner.objects().tasks_done("list"),
+    );
+    let upto = history.run(async |store| thin_group(store, 0, policy).await);
+    let listings = history.runner.objects().tasks_done("list") - before;
+    assert_eq!(upto, Ok(0));
+    assert!(listings < 10, "{listings} listings");
+    history.step(HOUR);
+    let mut state = State::default();
+    (state.index, state.time) = (history.last[0], history.wall);
+    history.run(async |store| state.put(store).await).unwrap();
+    history.step(31 * HOUR);
+    assert_eq!(history.thin(policy), state.index);
+}
+
+#[test]
+fn the_logs_of_many_groups_are_checked_concurrently() {
+    let polls = |groups| {
+        let mut history = History::new(groups);
+        let times = [history.step(SECOND), history.step(SECOND)];
+        history.wall += 2 * HOUR;
+        let before = history.store.now();
+        let thinned = history.run(async |store| thin_moments(store, Policy::Keep).await);
+        assert_eq!((thinned, history.moments()), (Ok(()), vec![times[1]]));
+        history.store.now() - before
+    };
+    assert!(polls(16) < 2 * polls(1));
 }
 
 #[test]

@@ -387,7 +387,7 @@ fn the_log_of_a_backup_expires_only_before_the_base_of_the_kept_period() {
             leader.order_state(15, 1);
             assert!(leader.is_state_stored());
             let mut moment = Moment::default();
-            (moment.time, moment.marks) = (EPOCH + SECOND, vec![Mark::default()]);
+            (moment.time, moment.marks) = (EPOCH + 3 * DAY * SECOND, vec![Mark::default()]);
             moment.marks[0].index = 30;
             leader
                 .with_store(async |store| moment.put(store).await)

@@ -10,7 +10,10 @@ use crate::catalog::moments::page;
 use crate::error::ObjectError;
 use crate::moment::StoredMoment;
 use crate::name;
-use crate::runner::Store;
+use crate::runner::{InOrder, Store};
+
+/// The number of groups whose logs are checked concurrently.
+const GROUPS_AT_ONCE: usize = 16;
 
 /// Returns the interval in which one moment of this age is kept.
 const fn interval(age: u64) -> u64 {
@@ -88,8 +91,12 @@ async fn stands_in(
     earlier: &StoredMoment,
 ) -> Result<bool, ObjectError> {
     let mut is_joined = later.source().cluster == earlier.source().cluster;
-    for (group, (from, to)) in groups.iter_mut().zip(earlier.marks().zip(later.marks())) {
-        is_joined = is_joined && group.has_log(from.index, to.index).await?;
+    let all = groups.iter_mut().zip(earlier.marks().zip(later.marks()));
+    let changed = all.filter(|(_, (from, to))| from.index != to.index);
+    let logs = changed.map(|(group, (from, to))| group.has_log(from.index, to.index));
+    let mut logs = InOrder::new(logs, GROUPS_AT_ONCE);
+    while is_joined && let Some(has_log) = logs.next_result().await {
+        is_joined = has_log?;
     }
     Ok(is_joined)
 }
