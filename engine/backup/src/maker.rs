@@ -15,7 +15,7 @@ mod publisher;
 mod report;
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::convert::Infallible;
 use std::rc::Rc;
 
@@ -27,7 +27,9 @@ use transaction::Ask;
 use self::holdings::Summary;
 use self::marker::Marker;
 pub use self::report::{Obstacle, Report};
+use crate::catalog::group::GroupObjects;
 use crate::catalog::newest_moment;
+use crate::error::ObjectError;
 use crate::moment::{Moment, Source, StoredMoment};
 use crate::ownership::claim;
 use crate::retention::thin_moments;
@@ -55,7 +57,7 @@ pub struct Settings {
     pub state_every: u64,
     /// The retention of moments.
     pub policy: Policy,
-    /// The nanoseconds between two removals of old moments.
+    /// The nanoseconds between two removals of old moments, and two checks of the newest.
     pub thin_every: u64,
 }
 
@@ -95,6 +97,8 @@ struct Shared<'a> {
     summaries: Vec<Cell<Option<Summary>>>,
     /// For each group, the index of the newest mark that asked for a snapshot.
     snapshots_at: Vec<Cell<u64>>,
+    /// For each group, true if the store has lost one of its objects and no state was asked for yet.
+    are_broken: Vec<Cell<bool>>,
     report: RefCell<Report>,
     on_report: &'a dyn Fn(&Report),
 }
@@ -122,6 +126,7 @@ pub async fn make_moments(
         published: Cell::new(None),
         summaries: vec![Cell::new(None); settings.groups as usize],
         snapshots_at: vec![Cell::new(0); settings.groups as usize],
+        are_broken: vec![Cell::new(false); settings.groups as usize],
         report: RefCell::default(),
         on_report: &on_report,
     };
@@ -131,7 +136,7 @@ pub async fn make_moments(
         store.pause(settings.every.min(2 * SECOND)).await;
     }
     // The publisher is polled after the marker, so it sees a new draft in the same poll.
-    or(marker.run(), or(publisher::run(&shared), thin(&shared))).await
+    or(marker.run(), or(publisher::run(&shared), tend(&shared))).await
 }
 
 /// Claims the store, and lets the marker continue from the newest moment in it.
@@ -157,10 +162,28 @@ async fn prepare(shared: &Shared<'_>, marker: &mut Marker<'_>) -> Result<(), Obs
     Ok(())
 }
 
-async fn thin(shared: &Shared<'_>) -> Infallible {
+async fn tend(shared: &Shared<'_>) -> Infallible {
     loop {
         let thinned = thin_moments(&shared.store, shared.settings.policy).await;
         shared.report(|report| report.thinning_error = thinned.err());
+        // The publisher reports a store that fails, and the next pass checks again.
+        let _ = find_broken_groups(shared).await;
         shared.store.pause(shared.settings.thin_every).await;
     }
+}
+
+/// Finds the groups for which the newest moment lacks an object. The publisher reads only manifests
+/// and tables, so an idle group would otherwise never replace a lost segment or block.
+async fn find_broken_groups(shared: &Shared<'_>) -> Result<(), ObjectError> {
+    let (store, lost) = (&shared.store, BTreeSet::new());
+    let Some(time) = newest_moment(store, u64::MAX).await? else {
+        return Ok(());
+    };
+    let moment = StoredMoment::get(store, time).await?;
+    let cluster = shared.settings.source.cluster;
+    for ((group, mark), is_broken) in (0..).zip(moment.marks()).zip(&shared.are_broken) {
+        let mut objects = GroupObjects::new(store, &lost, group);
+        is_broken.set(objects.is_broken(cluster, mark, time).await?);
+    }
+    Ok(())
 }

@@ -6,6 +6,9 @@ use backup::maker::Obstacle;
 use backup::moment::StoredMoment;
 use backup::name;
 use backup::ownership::claim;
+use cold::jobs::publish::{Change, Publish};
+use cold::manifest::{Manifest, Retention, Stored};
+use cold::name::{ContentHash, Segment};
 use cold::offload::Policy;
 use cold::store::{Outcome, Task};
 use ledger::instruction::operation as op;
@@ -209,6 +212,54 @@ fn a_group_gets_a_state_when_it_has_no_base_and_an_hour_after_its_last() {
         .for_each(|group| group.borrow_mut().skew = DAY / 23);
     cluster.pass(10, &[1]);
     assert_eq!(states(&mut cluster), [0, 2]);
+}
+
+#[test]
+fn an_idle_group_gets_a_state_when_its_stored_log_is_long() {
+    let mut cluster = Cluster::new(1, 5);
+    (0..20).for_each(|_| _ = cluster.write(0, 0));
+    cluster.groups[0].borrow_mut().stored = 20;
+    let segment = Segment {
+        group: 0,
+        first: 1,
+        last: 20,
+        bytes: 200 << 20,
+        hash: ContentHash::of(&[]),
+        copy: 0,
+    };
+    let retention = Retention::Keep;
+    let put = Publish::new(
+        Change::Put(Stored { segment, retention }),
+        Manifest::empty(0),
+    );
+    cluster.run(async |store| claim(store, 7).await).unwrap();
+    cluster.run(async |store| store.run(put).await).unwrap();
+    cluster.start_maker();
+    cluster.pass(130, &[]);
+    let states = cluster.run(async |store| backup::state::list(store, 0).await);
+    assert_eq!(states.unwrap().len(), 1);
+}
+
+#[test]
+fn an_idle_group_whose_segment_is_lost_becomes_restorable_again() {
+    let mut cluster = Cluster::new(2, 5);
+    cluster.settings.thin_every = 20 * SECOND;
+    cluster.write(1, 0);
+    cluster.start_maker();
+    cluster.pass(5, &[0]);
+    let prefix = cold::name::segments_of(1);
+    let names = Vec::from_iter(cluster.memory().objects().map(|(name, _)| name.to_owned()));
+    let segment = names.iter().find(|name| name.starts_with(&prefix));
+    cluster.memory().lose(segment.unwrap());
+    let route = |cluster: &mut Cluster| {
+        let newest = cluster.report().newest;
+        cluster.run(async |store| backup::catalog::route(store, newest).await)
+    };
+    assert!(route(&mut cluster).is_err());
+    cluster.pass(60, &[0]);
+    assert!(route(&mut cluster).unwrap().groups[1].base.is_some());
+    let states = cluster.run(async |store| backup::state::list(store, 1).await);
+    assert_eq!(states.unwrap().len(), 1);
 }
 
 #[test]

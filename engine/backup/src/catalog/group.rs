@@ -114,6 +114,19 @@ impl<'a> GroupObjects<'a> {
         }
     }
 
+    /// Returns whether a route to this mark lacks an object. Missing keys do not count.
+    pub(crate) async fn is_broken(
+        &mut self,
+        cluster: u64,
+        mark: Mark,
+        time: u64,
+    ) -> Result<bool, ObjectError> {
+        match self.route(cluster, mark, time).await {
+            Ok(_) => Ok(false),
+            Err(obstacle) => Ok(obstacle.into_loss()?.is_none_or(|cause| cause.is_loss())),
+        }
+    }
+
     /// Returns the spans of the group in the order of their indexes, each from its oldest base.
     pub(super) async fn spans(&mut self, cluster: u64) -> Result<Vec<Span>, ObjectError> {
         let mut segments = self.segments(1..=u64::MAX).await?;

@@ -191,8 +191,9 @@ impl<'a> Marker<'a> {
             && self.shared.store.now() - known.asked_at < SNAPSHOT_PATIENCE_NS;
         let age = (summary.newest).map(|state| self.last_time.saturating_sub(state.time));
         let is_old = age.is_none_or(|age| age > self.shared.settings.state_every);
-        let is_stale = summary.is_far_behind || is_old;
-        !is_coming && (summary.lacks_base || is_stale && known.has_changed_by(u64::MAX))
+        let is_stale = is_old && known.has_changed_by(u64::MAX);
+        let is_broken = summary.lacks_base || self.shared.are_broken[group].get();
+        !is_coming && (is_broken || summary.is_far_behind || is_stale)
     }
 
     /// Reads all groups, and returns their numbers.
@@ -237,6 +238,9 @@ impl<'a> Marker<'a> {
                 digest: marked.digest.get(),
             };
             (self.groups[group].mark, self.groups[group].tag) = (mark, tag);
+            if tag & 1 == 1 {
+                self.shared.are_broken[group].set(false);
+            }
             earliest = earliest.min((mark.time, group));
         }
         Ok(earliest)
