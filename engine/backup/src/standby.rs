@@ -20,9 +20,16 @@ const GROUPS_AT_ONCE: usize = 16;
 /// Returns a route without bases to the newest moment, for groups that have applied the entries up
 /// to the indexes in `applied`. Returns `None` if the catalog must find a route instead.
 ///
+/// `manifests` keeps the groups' manifests between calls, so that only their new edits are read. It
+/// is empty at first.
+///
 /// # Errors
 /// Fails if the moment or a manifest cannot be read.
-pub async fn route_onward(store: &Store, applied: &[u64]) -> Result<Option<Route>, ObjectError> {
+pub async fn route_onward(
+    store: &Store,
+    applied: &[u64],
+    manifests: &mut Vec<Manifest>,
+) -> Result<Option<Route>, ObjectError> {
     let Some(time) = newest_moment(store, u64::MAX).await? else {
         return Ok(None);
     };
@@ -31,8 +38,9 @@ pub async fn route_onward(store: &Store, applied: &[u64]) -> Result<Option<Route
     if marks.len() != applied.len() {
         return Ok(None);
     }
-    let routes = (0..).zip(applied).zip(marks);
-    let routes = routes.map(|((group, applied), mark)| onward(store, group, *applied, mark));
+    manifests.extend((manifests.len() as u64..marks.len() as u64).map(Manifest::empty));
+    let routes = manifests.iter_mut().zip(applied).zip(marks);
+    let routes = routes.map(|((manifest, applied), mark)| onward(store, manifest, *applied, mark));
     let (mut routes, mut groups) = (InOrder::new(routes, GROUPS_AT_ONCE), Vec::new());
     while let Some(route) = routes.next_result().await {
         groups.push(route?);
@@ -48,14 +56,13 @@ pub async fn route_onward(store: &Store, applied: &[u64]) -> Result<Option<Route
 
 async fn onward(
     store: &Store,
-    group: u64,
+    manifest: &mut Manifest,
     applied: u64,
     mark: Mark,
 ) -> Result<Option<GroupRoute>, ObjectError> {
     let (mut segments, mut next) = (Vec::<Segment>::new(), applied + 1);
     if next <= mark.index {
-        let manifest = store.manifest(Manifest::empty(group), next..=mark.index);
-        let manifest = manifest.await?;
+        *manifest = store.manifest(manifest.clone(), next..=mark.index).await?;
         while let Some(stored) = manifest.holding(next).filter(|_| next <= mark.index) {
             segments.push(stored.segment);
             next = stored.segment.last + 1;

@@ -13,6 +13,7 @@ use cold::jobs::publish::Change;
 use cold::jobs::upload::Upload;
 use cold::manifest::{Retention, Stored};
 use cold::name::{ContentHash, Segment};
+use cold::store::memory::Memory;
 use ledger::Ledger;
 use ledger::account::Account;
 use ledger::instruction::operation as op;
@@ -339,15 +340,31 @@ fn a_restore_that_fails_at_any_step_is_repeated_without_its_finished_chapters() 
 }
 
 #[test]
+fn a_standby_reads_only_the_new_edits_of_a_manifest() {
+    let (mut history, mut manifests) = (History::new(1), Vec::new());
+    (0..60).for_each(|_| _ = history.step(1));
+    let requests = [60, 61].map(|applied| {
+        history.step(1);
+        let count = |objects: &mut Memory| objects.tasks_done("get") + objects.tasks_done("head");
+        let before = count(history.runner.objects());
+        let route =
+            history.run(async |store| route_onward(store, &[applied], &mut manifests).await);
+        assert_eq!(route.unwrap().unwrap().groups[0].segments.len(), 1);
+        count(history.runner.objects()) - before
+    });
+    assert!(requests[0] > 60 && requests[1] < 8, "{requests:?}");
+}
+
+#[test]
 fn a_standby_that_restarts_or_goes_back_ends_like_a_fresh_restore() {
     let (mut cluster, disk) = (Cluster::after(1), MemoryStore::new(1));
     let (mut archive, mut standby) = (disk.archive(), Replay::new(0, 1));
-    let mut checkpoints = Vec::new();
+    let (mut checkpoints, mut manifests) = (Vec::new(), Vec::new());
     for second in 0..6 {
         let time = cluster.second();
         cluster.state();
         let checkpoint = cluster.history.run(async |store| {
-            let route = route_onward(store, &[standby.applied()])
+            let route = route_onward(store, &[standby.applied()], &mut manifests)
                 .await
                 .unwrap()
                 .unwrap();

@@ -11,6 +11,7 @@ use backup::runner::{Runner, Store};
 use backup::standby;
 use cold::key::{FileKeeper, KeyKeeper};
 use cold::location::Location;
+use cold::manifest::Manifest;
 use cold::store::remote::{Remote, Wake};
 use cold::store::{Busy, Ended, ObjectStore, StoreError, Task};
 
@@ -35,6 +36,8 @@ pub(super) struct Source {
     access: Access,
     store: ReadOnly,
     woken: Receiver<()>,
+    /// The manifests that a standby has read last.
+    manifests: Vec<Manifest>,
 }
 
 /// The address and the keys of the store.
@@ -125,6 +128,7 @@ impl Source {
             access,
             store,
             woken,
+            manifests: Vec::new(),
         })
     }
 
@@ -169,12 +173,13 @@ impl Source {
         applied: &[u64],
         is_cancelled: &dyn Fn() -> bool,
     ) -> Result<Option<Route>, RouteError> {
+        let mut manifests = std::mem::take(&mut self.manifests);
         let route = self.run_unless(is_cancelled, async |store| {
             let store = store.with_attempts(ROUTE_ATTEMPTS);
             // A group without any state is restored faster from a base.
             let onward = match applied.iter().all(|index| *index == 0) {
                 true => Ok(None),
-                false => standby::route_onward(&store, applied).await,
+                false => standby::route_onward(&store, applied, &mut manifests).await,
             };
             match onward {
                 Ok(Some(route)) => Ok(route),
@@ -182,6 +187,7 @@ impl Source {
                 _ => catalog::route(&store, None).await,
             }
         });
+        self.manifests = manifests;
         route.transpose()
     }
 }
