@@ -117,7 +117,8 @@ async function main() {
   const small = start(5, 8, "5=127.0.0.1:4050", "");
   const nodes = [["Frankfurt", "50.1, 8.7"], ["Dublin", "53.3, -6.3"], ["Stockholm", "59.3, 18.1"]].map(([name, place], at) => {
     const settings = `tigerbeetle = "127.0.0.1:300${at + 1}"\nlocation = '${name}'\ncoordinates = [${place}]\n`;
-    return start(at + 1, 7, "1=127.0.0.1:4010,2=127.0.0.1:4020,3=127.0.0.1:4030", settings);
+    const store = `cold = "file://${process.cwd()}/store"\n`;
+    return start(at + 1, 7, "1=127.0.0.1:4010,2=127.0.0.1:4020,3=127.0.0.1:4030", store + settings);
   });
   for (const node of [1, 2, 3, 4, 5]) await eventually(isStatus(200, url(node, "ready")));
   assert.equal(JSON.parse(await text(url(4, "status"))).cluster_text, CLUSTER);
