@@ -1,7 +1,9 @@
 //! Finds the periods that can be restored, without reading all moments.
 //!
-//! The marks of a group never decrease from one moment to the next. So if two moments have their
+//! The marks of a group do not decrease from one moment to the next. So if two moments have their
 //! marks in the same spans, all moments between them have too, and bisection finds the changes.
+//! Two makers that overlap can break this order for some seconds, and a period that ends within
+//! them may be wrong by as much. A route never relies on the order.
 
 use super::group::Span;
 use super::moments::{newest_moment, oldest_moment};
