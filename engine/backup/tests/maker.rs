@@ -314,6 +314,22 @@ fn nothing_is_written_below_level_five_or_into_the_store_of_another_cluster() {
 }
 
 #[test]
+fn an_emptied_store_gets_no_further_moment_and_the_age_grows() {
+    let mut cluster = running(2);
+    let names = Vec::from_iter(cluster.memory().objects().map(|(name, _)| name.to_owned()));
+    names.iter().for_each(|name| cluster.memory().lose(name));
+    assert!(cluster.pass(15, &[0, 1]) > 10 * SECOND);
+    assert!(cluster.moments().len() <= 1);
+
+    let mut idle = running(2);
+    idle.pass(11, &[]);
+    names.iter().for_each(|name| idle.memory().lose(name));
+    let newest = name::moment(idle.report().newest.unwrap());
+    idle.memory().lose(&newest);
+    assert!(idle.pass(80, &[]) > 10 * SECOND);
+}
+
+#[test]
 fn the_stored_log_of_another_history_completes_no_moment() {
     let mut first = running(1);
     let mut copy = Cluster::new(1, 5);

@@ -75,6 +75,12 @@ impl Holdings {
         (self.surveyed_at, self.recognized.1) = (None, false);
     }
 
+    /// Makes the next update read the manifest from its beginning, because objects have vanished.
+    pub(super) fn distrust(&mut self) {
+        self.manifest = Manifest::empty(self.manifest.group);
+        self.survey_again();
+    }
+
     /// Returns the highest index that the store has, in the log or in a state.
     pub(super) fn end(&self) -> u64 {
         let of_state = self.states.last().map_or(0, |state| state.index);
@@ -163,8 +169,7 @@ impl Holdings {
         }
         if states.last() < self.states.last() {
             // The log may have vanished together with the state.
-            self.manifest = Manifest::empty(self.manifest.group);
-            self.survey_again();
+            self.distrust();
         }
         self.highest_seen = self.highest_seen.max(highest);
         (self.states, self.listed_at) = (states, store.now());

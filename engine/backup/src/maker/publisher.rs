@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::task::Poll;
 
 use cold::offload::Policy;
+use cold::store::{StoreError, Task};
 
 use super::holdings::Holdings;
 use super::{Draft, Obstacle, SECOND, Shared};
@@ -28,6 +29,17 @@ pub(super) async fn run(shared: &Shared<'_>) -> Infallible {
         })
         .await;
         let since = store.now();
+        // Without this, an emptied store would pass for a backup until the next survey. The leaders
+        // are still uploading, so the request delays no moment.
+        if let Some(time) = shared.published.get()
+            && let Err(StoreError::NotFound) = (store.perform(Task::Head {
+                name: name::moment(time),
+            }))
+            .await
+        {
+            shared.published.set(None);
+            groups.iter_mut().for_each(Holdings::distrust);
+        }
         loop {
             // The leaders need some time for their uploads. A store that is down is asked less and
             // less often.
