@@ -172,6 +172,8 @@ enum Verdict {
 pub struct Cluster {
     schema_version: u32,
     healthy: bool,
+    #[serde(skip)]
+    replicated: bool,
     verdict: Verdict,
     /// The number of further nodes that may fail before a group stops, or `None` if a group has
     /// already stopped.
@@ -192,6 +194,12 @@ impl Cluster {
     #[must_use]
     pub const fn is_healthy(&self) -> bool {
         self.healthy
+    }
+
+    /// Returns whether the cluster is healthy apart from its object store and its backup.
+    #[must_use]
+    pub const fn is_replicated(&self) -> bool {
+        self.replicated
     }
 
     /// Returns whether every node that reports its readiness is ready.
@@ -269,8 +277,11 @@ pub fn judge(answers: &[Answered]) -> Cluster {
         .iter()
         .all(|node| node.trouble.is_none() && node.storage.as_deref() != Some("full"));
     let troubles = troubles::find(answers, &commit, &without, members);
-    let works = !troubles.iter().any(|found| found.trouble.is_failure);
-    let healthy = whole && works && tolerated.is_some() && fewest >= members;
+    let failures = || troubles.iter().filter(|found| found.trouble.is_failure);
+    let works =
+        failures().all(|found| matches!(&*found.trouble.what, "store_fails" | "backup_old"));
+    let replicated = whole && works && tolerated.is_some() && fewest >= members;
+    let healthy = replicated && failures().next().is_none();
     let verdict = match tolerated {
         _ if healthy => Verdict::Healthy,
         _ if troubles
@@ -286,6 +297,7 @@ pub fn judge(answers: &[Answered]) -> Cluster {
     Cluster {
         schema_version: 1,
         healthy,
+        replicated,
         verdict,
         failures_tolerated: tolerated,
         nodes,
@@ -541,6 +553,7 @@ mod tests {
         let two = cluster([Some(("leader", "ok")), Some(("follower", "ok")), None]);
         assert_eq!((two.healthy, two.failures_tolerated), (false, Some(0)));
         assert_eq!(two.verdict, Verdict::Degraded);
+        assert!(!two.is_replicated());
     }
 
     #[test]

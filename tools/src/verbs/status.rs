@@ -51,8 +51,9 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "2s", value_parser = parse_positive_duration)]
     watch: Option<Duration>,
 
-    /// Wait until the cluster is in this state and every node has caught up
-    #[arg(long, value_name = "STATE", value_parser = ["healthy"])]
+    /// Wait until the cluster is in this state and every node has caught up. `replicated` is healthy
+    /// apart from the object store and the backup
+    #[arg(long, value_name = "STATE", value_parser = ["healthy", "replicated"])]
     until: Option<String>,
 }
 
@@ -93,7 +94,11 @@ fn look(arguments: &Arguments, call: &mut RollCall, output: Output) -> Result<An
         Output::Text => cluster::render(&cluster, arguments.watch.is_some()),
         Output::Json => to_json(&cluster),
     };
-    let is_reached = cluster.is_healthy() && (cluster.is_ready() || arguments.until.is_none());
+    let is_reached = match arguments.until.as_deref() {
+        None => cluster.is_healthy(),
+        Some("healthy") => cluster.is_healthy() && cluster.is_ready(),
+        Some(_) => cluster.is_replicated() && cluster.is_ready(),
+    };
     Ok(Answer::looked(text, is_reached))
 }
 

@@ -26,8 +26,13 @@ after_one_disk() { lose 1 node-1; has 7 3003 2; restores store 3; }
 before_one_node() { before_one_disk; }
 after_one_node() { lose 1 node-1; has 7 3004 2; restores store 3; }
 
-before_most_disks() { first_payment; quorate status --until healthy; lose 2 node-2; lose 3 node-3; }
-after_most_disks() { has 7 3002 1; restores store 2; }
+# The survivor lacks a payment that the store has.
+before_most_disks() {
+  first_payment; quorate status --until healthy
+  stop 1; pay 7 3002 2; backed_up store; lose 2 node-2; lose 3 node-3; start 1
+  until "$QUORATE_BINARY" status | grep '^node 1'; do sleep 1; done
+}
+after_most_disks() { has 7 3002 1; restores store-2 2; }
 
 before_all_disks() { first_payment; lose_all; }
 after_all_disks() { has 8 3002 1; restores store-8 2; }
@@ -38,7 +43,10 @@ after_wrong_bookings() {
   has 7 3001 2
 }
 
-before_the_store() { first_payment; mv store gone; pay 7 3001 2; }
+before_the_store() {
+  first_payment; mv store gone; pay 7 3001 2
+  until "$QUORATE_BINARY" status | grep '^degraded'; do sleep 1; done
+}
 after_the_store() { has 7 3001 2; restores store-2 3; }
 
 before_the_keys() {
