@@ -476,7 +476,7 @@ fn a_survivor_of_the_old_cluster_can_neither_pay_nor_decide_and_the_successor_pa
                 carrier.answered(&answers).expect("valid answers");
             }
         }
-        assert_eq!(before.get(&(DECIDER, 0)).is_some(), has_decider);
+        assert_eq!(before.contains_key(&(DECIDER, 0)), has_decider);
         assert_eq!((bank.states(number), bank.posted(&new)), (before, 0));
         assert_eq!(bank.pay(1, &new), [S::Created; 2]);
     }
