@@ -510,6 +510,7 @@ impl Coordinator {
         if let Some(open) = self.per_connection.get_mut(&in_flight.opened_by) {
             open.0 = open.0.saturating_sub(1);
         }
+        self.note_end_of_claim(id, &in_flight);
         self.end_read(id, &in_flight.sub_requests);
         self.forget(&in_flight.sub_requests);
         self.update_open();

@@ -6,8 +6,11 @@
 //!
 //! - A claim is renewed while its read makes progress, so a gateway that is cut off loses it.
 //! - A claim outlasts its reply for a moment, because copies may still be on their way.
-//! - A claim is released when its client's connection closes, which may have lost the reply.
+//! - A claim is released when its read is refused, and when the connection for the reply closes,
+//!   which may have lost the reply.
 //! - An older node grants no claims, and the read begins without one.
+
+use std::collections::hash_map::Entry;
 
 use bytes::Bytes;
 use ledger::instruction::operation::GET_BALANCES_AT;
@@ -18,8 +21,10 @@ use shard::sessions;
 use shard::shard::reads::CLAIM;
 use shard::shard::reads::claims::{Action, CLAIM_NS, TAKEN};
 
+use crate::service::gateway::coordinator::client_request::ClientRequest;
 use crate::service::gateway::coordinator::plan::{Ask, Phase};
 use crate::service::gateway::coordinator::{ClientConnectionId, Coordinator, Effect};
+use crate::service::gateway::origins::Origin;
 use crate::service::gateway::{limits, once};
 
 const _: () = assert!(limits::PROBE_NS <= CLAIM_NS / 4, "a renewal may be late");
@@ -29,7 +34,10 @@ const _: () = assert!(limits::PROBE_NS <= CLAIM_NS / 4, "a renewal may be late")
 pub(super) struct Claim {
     /// The id of the client request.
     request: u64,
-    connection: ClientConnectionId,
+    /// The origin under which the claim was taken.
+    origin: Origin,
+    /// The connection that the reply was for, once the request has ended.
+    ended_on: Option<ClientConnectionId>,
     /// The head of a request about the claim, without its id.
     head: RequestHead,
     renew_at: Time,
@@ -56,7 +64,8 @@ impl Coordinator {
         };
         let claim = Claim {
             request: id,
-            connection,
+            origin: connection.origin,
+            ended_on: None,
             head,
             renew_at: now,
         };
@@ -127,11 +136,29 @@ impl Coordinator {
         self.claims = claims;
     }
 
-    /// Releases the claims of a closed connection, unless their requests have moved to another.
+    /// Notes the connection on which a request has ended, since it may have moved to another.
+    pub(super) fn note_end_of_claim(&mut self, id: u64, ended: &ClientRequest) {
+        let claim = self.claims.get_mut(&ended.request.client);
+        if let Some(claim) = claim.filter(|claim| claim.request == id) {
+            claim.ended_on = Some(ended.connection);
+        }
+    }
+
+    /// Drops a request without a reply, and releases its claim so that any gateway can take it.
+    pub(super) fn refuse_read(&mut self, id: u64) {
+        self.counters.ignored.add(1);
+        let client = self.close(id).map(|ended| ended.request.client);
+        if let Some(Entry::Occupied(claim)) = client.map(|client| self.claims.entry(client))
+            && claim.get().request == id
+        {
+            let claim = claim.remove();
+            self.tell_all(&claim, Action::Release);
+        }
+    }
+
+    /// Releases the claims of the requests that have ended on a closed connection.
     pub(super) fn release_claims(&mut self, connection: ClientConnectionId) {
-        let has_ended = |_: &u128, claim: &mut Claim| {
-            claim.connection == connection && !self.in_flight.contains_key(&claim.request)
-        };
+        let has_ended = |_: &u128, claim: &mut Claim| claim.ended_on == Some(connection);
         let ended: Vec<(u128, Claim)> = self.claims.extract_if(has_ended).collect();
         for (_, claim) in ended {
             self.tell_all(&claim, Action::Release);
@@ -139,7 +166,7 @@ impl Coordinator {
     }
 
     fn tell_all(&mut self, claim: &Claim, action: Action) {
-        let body = Bytes::from(action.body(claim.connection.origin));
+        let body = Bytes::from(action.body(claim.origin));
         let core = self.core_of(0);
         for &place in self.roster.members() {
             self.next += 1;

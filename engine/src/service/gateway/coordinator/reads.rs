@@ -135,9 +135,7 @@ impl Coordinator {
             && self.place.is_some()
         {
             // A gateway's client repeats a request that gets no reply.
-            self.counters.ignored.add(1);
-            self.close(id);
-            return;
+            return self.refuse_read(id);
         }
         self.reads.request_bytes += request_bytes;
         self.reads

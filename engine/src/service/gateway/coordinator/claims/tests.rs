@@ -89,6 +89,12 @@ impl Cluster {
         self.send(gateway, origin, (number, QUERY_TRANSFERS), body);
     }
 
+    fn look_up(&mut self, gateway: usize, ids: usize) {
+        let mut body = vec![1; 16 * ids];
+        batches::close(&mut body, 0, &[ids as u16], 16);
+        self.send(gateway, 1, (1, LOOKUP_ACCOUNTS), body);
+    }
+
     fn carry_out(&mut self, gateway: usize, mut effects: Vec<Effect>) {
         while !effects.is_empty() {
             let Effect::Ask {
@@ -194,6 +200,29 @@ fn another_gateway_takes_over_when_the_connection_or_the_execution_is_gone() {
 }
 
 #[test]
+fn a_read_that_one_gateway_refuses_is_begun_by_the_next() {
+    let mut cluster = Cluster::new();
+    cluster.gateways[0].reads.fill();
+    cluster.look_up(0, 600);
+    cluster.pass(limits::SWEEP_NS);
+    cluster.look_up(1, 600);
+    assert_eq!(cluster.readers(), [1, 1]);
+}
+
+#[test]
+fn a_claim_ends_with_the_connection_to_which_its_request_has_moved() {
+    let mut cluster = Cluster::new();
+    cluster.query(0, 1, 1);
+    cluster.query(0, 2, 1);
+    for (closed, readers) in [(1, &[0, 0][..]), (2, &[0, 0, 1, 1])] {
+        cluster.gateways[0].gone(connection(closed));
+        cluster.pass(limits::SWEEP_NS);
+        cluster.query(1, 1, 1);
+        assert_eq!(cluster.readers(), readers);
+    }
+}
+
+#[test]
 fn neither_a_client_with_the_same_id_nor_an_older_node_suppresses_a_read() {
     for (is_older, origin) in [(false, 2), (true, 1)] {
         let mut cluster = Cluster::new();
@@ -207,9 +236,8 @@ fn neither_a_client_with_the_same_id_nor_an_older_node_suppresses_a_read() {
 #[test]
 fn only_a_large_lookup_waits_for_a_claim() {
     for (ids, questions) in [(512, 0), (600, 1)] {
-        let (mut cluster, mut body) = (Cluster::new(), vec![1; 16 * ids]);
-        batches::close(&mut body, 0, &[ids as u16], 16);
-        cluster.send(0, 1, (1, LOOKUP_ACCOUNTS), body);
+        let mut cluster = Cluster::new();
+        cluster.look_up(0, ids);
         assert_eq!((cluster.questions, cluster.begun.len()), (questions, 2));
     }
 }

@@ -205,6 +205,13 @@ fn a_flood_of_reads_leaves_room_for_writes_and_for_other_readers() {
     }
 }
 
+impl Reads {
+    /// Uses up the memory for requests.
+    pub(in crate::service::gateway::coordinator) const fn fill(&mut self) {
+        self.request_bytes = limits::READ_REQUEST_BYTES_MAX;
+    }
+}
+
 #[test]
 fn large_requests_to_read_never_stop_a_gateway_from_taking_others() {
     let mut rig = Rig::new(1);
