@@ -5,9 +5,11 @@
 //!   only objects that the store lists. It reads moments, states and manifests, and leaves blocks
 //!   and segments to the restore, which passes those that turn out damaged to [`route_avoiding`].
 //! - A lost moment is passed over for the next one, and a lost state for an older one.
+//! - It needs no manifest. The entries that a manifest does not lead to are sought in a listing.
 
 mod error;
 pub(crate) mod group;
+mod listing;
 pub(crate) mod moments;
 mod periods;
 
@@ -159,8 +161,8 @@ impl<'a> Survey<'a> {
                 groups.push(route?);
             }
         }
-        let states = self.groups.iter().flat_map(GroupObjects::lost_states);
-        let passed_over = self.passed_over.iter().chain(states).cloned().collect();
+        let others = self.groups.iter().flat_map(GroupObjects::passed_over);
+        let passed_over = self.passed_over.iter().chain(others).cloned().collect();
         Ok(Route {
             time,
             moment,

@@ -2,11 +2,12 @@
 //! object ([`cold::object`]), and therefore the same checksums, encryption and rotation of keys.
 
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use bytes::Bytes;
 use cold::jobs::download::Download;
 use cold::jobs::publish::Publish;
+use cold::key::DataKey;
 use cold::manifest::Manifest;
 use cold::name::{ContentHash, Segment};
 use cold::object::{Decoder, Encoder, object_bytes, read_head};
@@ -105,9 +106,18 @@ impl Store {
 
     async fn read(&self, name: &str) -> Result<Bytes, ObjectError> {
         let most = object_bytes(CONTENT_BYTES_MAX, cold::limits::WRAPPED_KEY_BYTES_MAX);
+        self.read_range(name, 0..most).await
+    }
+
+    /// Returns these bytes of an object, or fewer if it ends before them.
+    pub(crate) async fn read_range(
+        &self,
+        name: &str,
+        range: Range<u64>,
+    ) -> Result<Bytes, ObjectError> {
         let get = Task::Get {
             name: name.to_owned(),
-            range: 0..most,
+            range,
         };
         match self.about(name, get).await? {
             Outcome::Bytes(bytes) => Ok(bytes),
@@ -115,15 +125,25 @@ impl Store {
         }
     }
 
+    /// Returns the data key of the object that starts with these bytes, if it is encrypted.
+    pub(crate) async fn key_of(
+        &self,
+        name: &str,
+        start: &[u8],
+    ) -> Result<Option<DataKey>, ObjectError> {
+        let headed = read_head(start).map_err(|error| ObjectError::damaged(name, error))?;
+        let Some(wrapped) = headed.key else {
+            return Ok(None);
+        };
+        match self.about(name, Task::OpenKey(wrapped)).await? {
+            Outcome::Key(key, _) => Ok(Some(key)),
+            _ => Err(unexpected(name)),
+        }
+    }
+
     async fn decode(&self, name: &str, object: &[u8]) -> Result<Vec<u8>, ObjectError> {
         let damaged = |error| ObjectError::damaged(name, error);
-        let key = match read_head(object).map_err(damaged)?.key {
-            None => None,
-            Some(wrapped) => match self.about(name, Task::OpenKey(wrapped)).await? {
-                Outcome::Key(key, _) => Some(key),
-                _ => return Err(unexpected(name)),
-            },
-        };
+        let key = self.key_of(name, object).await?;
         let mut decoder = Decoder::new(object, key.as_ref(), true).map_err(damaged)?;
         decoder.take(object).map_err(damaged)?;
         Ok(decoder.finish().map_err(damaged)?.unwrap_or_default())

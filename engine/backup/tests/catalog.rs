@@ -6,6 +6,7 @@ use backup::catalog::{self, RouteError};
 use backup::error::ObjectError;
 use backup::name::{self, StateName};
 use backup::runner::Runner;
+use cold::jobs::publish::Change;
 use cold::key::FileKeeper;
 use cold::store::memory::Memory;
 use cold::store::{ObjectStore, Task};
@@ -108,20 +109,77 @@ fn a_damaged_moment_is_passed_over_for_the_next_and_a_lost_state_for_an_older_on
 
 #[test]
 fn the_newest_moment_is_the_newest_whose_objects_have_all_arrived() {
-    let late = |history: &mut History| history.names(&cold::name::segments_of(1))[7].clone();
-    let edit = |_: &mut History| cold::name::edit(1, 8);
-    for object in [late, edit] as [fn(&mut History) -> String; 2] {
+    for has_manifest in [true, false] {
         let (mut history, _) = six_hours();
         for _ in 0..20 {
             history.step(SECOND);
         }
-        let object = object(&mut history);
+        let mut object = history.names(&cold::name::segments_of(1))[7].clone();
         history.runner.objects().lose(&object);
+        if !has_manifest {
+            object = cold::name::edit(1, 8);
+            history.runner.objects().lose(&object);
+        }
         assert_eq!(history.route(None).unwrap().time, hour(6) + SECOND);
         let refusal = history.route(Some(hour(6) + 2 * SECOND)).unwrap_err();
         let (cause, nearest) = (ObjectError::Missing(object), Some(hour(6) + SECOND));
         assert_eq!(refusal, RouteError::Lost { cause, nearest });
     }
+}
+
+#[test]
+fn a_manifest_that_is_lost_damaged_or_emptied_changes_no_route_and_no_period() {
+    type Harm = fn(&mut History);
+    let harms: [(Harm, Option<u64>); 5] = [
+        (|it| it.lose_manifest(1), Some(1)),
+        (
+            |it| it.runner.objects().lose(&cold::name::edit(1, 2)),
+            Some(2),
+        ),
+        (
+            |it| it.runner.objects().lose(&cold::name::edit(1, 6)),
+            Some(6),
+        ),
+        (|it| it.damage(&cold::name::edit(1, 3)), Some(3)),
+        (
+            |it| it.change(1, Change::Truncate { upto: 4, now: 0 }),
+            None,
+        ),
+    ];
+    for (harm, edit) in harms {
+        let (mut history, _) = six_hours();
+        let routes = |history: &mut History| {
+            [None, Some(hour(1)), Some(hour(3) + 1)].map(|at| history.route(at).unwrap().groups)
+        };
+        let before = (routes(&mut history), history.periods());
+        harm(&mut history);
+        assert_eq!((routes(&mut history), history.periods()), before);
+        let passed_over = history.route(None).unwrap().passed_over;
+        let edit = edit.map(|number| cold::name::edit(1, number));
+        assert_eq!(
+            passed_over.first().map(ObjectError::object),
+            edit.as_deref()
+        );
+    }
+}
+
+#[test]
+fn without_a_manifest_merged_segments_are_preferred_and_stray_or_damaged_ones_avoided() {
+    let (mut history, _) = six_hours();
+    let parts = history.route(None).unwrap().groups.remove(1).segments;
+    history.lose_manifest(1);
+    let merged = history.upload(1, (1, 3), 0x123);
+    // No segment begins after this one.
+    history.upload(1, (5, 9), 0);
+    let log = |history: &mut History| history.route(None).unwrap().groups.remove(1).segments;
+    assert_eq!(log(&mut history)[..3], [merged, parts[3], parts[4]]);
+    let flip = |object: &mut Vec<u8>| object[30] ^= 1;
+    history.runner.objects().damage(&merged.object(), flip);
+    assert_eq!(log(&mut history)[..5], parts[..5]);
+    history.runner.objects().damage(&parts[2].object(), flip);
+    let refusal = history.route(Some(hour(6))).unwrap_err();
+    assert!(matches!(refusal, RouteError::Lost { .. }), "{refusal}");
+    assert_eq!(refusal.nearest(), Some(hour(2)));
 }
 
 #[test]

@@ -60,35 +60,59 @@ impl History {
         self.manifests[group as usize] = self.run(async |store| store.run(job).await).unwrap();
     }
 
+    /// Removes the segments up to this index, as expiry and the following sweep do.
+    pub(crate) fn expire(&mut self, group: u64, upto: u64) {
+        self.change(group, Change::Truncate { upto, now: 0 });
+        for name in self.names(&cold::name::segments_of(group)) {
+            if cold::name::last_of(group, &name).unwrap() <= upto {
+                self.runner.objects().lose(&name);
+            }
+        }
+    }
+
     /// Stores the group's next entry as a segment.
     pub(crate) fn log(&mut self, group: u64) -> Segment {
         self.last[group as usize] += 1;
         let index = self.last[group as usize];
-        let entry = Entry {
-            index,
-            term: 1,
-            time: self.wall,
-            head: &[],
-            payload: &[],
-            payload_crc: 0,
-        };
-        let mut writer = SegmentWriter::new(SegmentSpec::new(0, group), index).unwrap();
+        let (segment, retention) = (self.upload(group, (index, index), 0), Retention::Keep);
+        self.change(group, Change::Put(Stored { segment, retention }));
+        segment
+    }
+
+    /// Stores a segment that the manifest does not reference.
+    pub(crate) fn upload(&mut self, group: u64, (first, last): (u64, u64), copy: u64) -> Segment {
+        let mut writer = SegmentWriter::new(SegmentSpec::new(0, group), first).unwrap();
         let mut file = Vec::new();
-        while writer.append(&entry, 1 << 16, &mut file).unwrap() == Taken::Part {}
+        for index in first..=last {
+            let entry = Entry {
+                index,
+                term: 1,
+                time: self.wall,
+                head: &[],
+                payload: &[],
+                payload_crc: 0,
+            };
+            while writer.append(&entry, 1 << 16, &mut file).unwrap() == Taken::Part {}
+        }
         while !writer.finish(1 << 16, &mut file).unwrap() {}
         let segment = Segment {
             group,
-            first: index,
-            last: index,
+            first,
+            last,
             bytes: file.len() as u64,
             hash: ContentHash::of(&file),
-            copy: 0,
+            copy,
         };
         let job = Upload::new(segment, Arc::new(file), self.store.is_encrypted(), None);
         self.run(async |store| store.run(job).await).unwrap();
-        let retention = Retention::Keep;
-        self.change(group, Change::Put(Stored { segment, retention }));
         segment
+    }
+
+    /// Deletes all edits of a group's manifest.
+    pub(crate) fn lose_manifest(&mut self, group: u64) {
+        for name in self.names(&cold::name::edits_of(group)) {
+            self.runner.objects().lose(&name);
+        }
     }
 
     /// Stores the blocks of a state at the group's last entry, and returns the state.

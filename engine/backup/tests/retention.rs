@@ -8,7 +8,6 @@ use backup::name::{self, Owner, StateName};
 use backup::retention::{thin_group, thin_moments};
 use backup::runner::{Procedure, Runner};
 use backup::state::{self, Block, State};
-use cold::jobs::publish::Change;
 use cold::key::FileKeeper;
 use cold::offload::Policy;
 use cold::store::memory::Memory;
@@ -26,7 +25,7 @@ impl History {
         let upto = self
             .run(async |store| thin_group(store, 0, policy).await)
             .unwrap();
-        self.change(0, Change::Truncate { upto, now: 0 });
+        self.expire(0, upto);
         upto
     }
 
@@ -306,8 +305,7 @@ impl Run {
             let (history, (group, leader)) = (&mut self.history, &mut self.leaders[nth]);
             let now = history.store.now() + 1;
             if let Poll::Ready(upto) = history.runner.poll(leader.as_mut(), now, history.wall) {
-                let upto = upto.unwrap();
-                history.change(*group, Change::Truncate { upto, now: 0 });
+                history.expire(*group, upto.unwrap());
                 drop(self.leaders.remove(nth));
                 return;
             }

@@ -160,7 +160,8 @@ pub fn last_of(group: u64, name: &str) -> Option<u64> {
 }
 
 /// Returns the first and the last index in the object name of a segment of this group.
-pub(crate) fn range_of(group: u64, name: &str) -> Option<(u64, u64)> {
+#[must_use]
+pub fn range_of(group: u64, name: &str) -> Option<(u64, u64)> {
     two_numbers(name.strip_prefix(&segments_of(group))?)
 }
 

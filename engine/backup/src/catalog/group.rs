@@ -11,6 +11,7 @@ use cold::store::{Outcome, StoreError, Task};
 use sealed::SegmentReader;
 
 use super::GroupRoute;
+use super::listing::Listing;
 use crate::error::ObjectError;
 use crate::moment::Mark;
 use crate::name::{self, StateName};
@@ -63,6 +64,9 @@ pub(crate) struct GroupObjects<'a> {
     manifest: Manifest,
     /// The number of an edit that is lost, before which the manifest ends, and its defect.
     lost_edit: Option<(u64, ObjectError)>,
+    listing: Option<Listing>,
+    /// The first defect for which the listing had to replace the manifest.
+    bypassed: Option<ObjectError>,
 }
 
 impl<'a> GroupObjects<'a> {
@@ -76,12 +80,15 @@ impl<'a> GroupObjects<'a> {
             blocks: BTreeSet::new(),
             manifest: Manifest::empty(group),
             lost_edit: None,
+            listing: None,
+            bypassed: None,
         }
     }
 
-    /// Returns the defects of the states that were passed over.
-    pub(super) fn lost_states(&self) -> impl Iterator<Item = &ObjectError> {
-        self.checked.values().filter_map(|one| one.as_ref().err())
+    /// Returns the defects of the states and of the log that were passed over.
+    pub(super) fn passed_over(&self) -> impl Iterator<Item = &ObjectError> {
+        let states = self.checked.values().filter_map(|one| one.as_ref().err());
+        states.chain(&self.bypassed)
     }
 
     /// Returns the route from the newest whole base for `time` to this mark.
@@ -91,18 +98,7 @@ impl<'a> GroupObjects<'a> {
         mark: Mark,
         time: u64,
     ) -> Result<GroupRoute, Obstacle> {
-        let (mut base, mut defect) = (None, None);
-        for state in self.states().await?.into_iter().rev() {
-            if state.time <= time && state.index <= mark.index {
-                match self.defect_of(state, cluster).await? {
-                    Some(error) => defect = defect.or(Some(error)),
-                    None => {
-                        base = Some(state);
-                        break;
-                    }
-                }
-            }
-        }
+        let (base, defect) = self.base(cluster, mark, time).await?;
         let after = base.map_or(0, |base| base.index);
         match (self.log(after, mark.index).await, defect) {
             (Err(Obstacle::NotKept), Some(defect)) => Err(defect.into()),
@@ -114,6 +110,25 @@ impl<'a> GroupObjects<'a> {
         }
     }
 
+    /// Returns the newest whole base for `time` and this mark, and the defect of a newer state.
+    async fn base(
+        &mut self,
+        cluster: u64,
+        mark: Mark,
+        time: u64,
+    ) -> Result<(Option<StateName>, Option<ObjectError>), ObjectError> {
+        let mut defect = None;
+        for state in self.states().await?.into_iter().rev() {
+            if state.time <= time && state.index <= mark.index {
+                match self.defect_of(state, cluster).await? {
+                    Some(error) => defect = defect.or(Some(error)),
+                    None => return Ok((Some(state), defect)),
+                }
+            }
+        }
+        Ok((None, defect))
+    }
+
     /// Returns whether a route to this mark lacks an object. Missing keys do not count.
     pub(crate) async fn is_broken(
         &mut self,
@@ -121,26 +136,21 @@ impl<'a> GroupObjects<'a> {
         mark: Mark,
         time: u64,
     ) -> Result<bool, ObjectError> {
-        match self.route(cluster, mark, time).await {
+        let (base, defect) = self.base(cluster, mark, time).await?;
+        let after = base.map_or(0, |base| base.index);
+        match self.referenced_log(after, mark.index).await {
             Ok(_) => Ok(false),
-            Err(obstacle) => Ok(obstacle.into_loss()?.is_none_or(|cause| cause.is_loss())),
+            Err(obstacle) => Ok((obstacle.into_loss()?.or(defect)).is_none_or(|it| it.is_loss())),
         }
     }
 
     /// Returns the spans of the group in the order of their indexes, each from its oldest base.
     pub(super) async fn spans(&mut self, cluster: u64) -> Result<Vec<Span>, ObjectError> {
-        let mut segments = self.segments(1..=u64::MAX).await?;
-        let defects = self.defects(&segments).await?;
-        segments.retain(|segment| !defects.contains_key(&segment.first));
+        let ranges = self.ranges().await?;
         let span = |first: u64, since| {
-            let later = &segments[segments.partition_point(|one| one.last <= first)..];
-            let mut last = first;
-            for segment in later {
-                if segment.first > last.saturating_add(1) {
-                    break;
-                }
-                last = segment.last;
-            }
+            let next = ranges.get(ranges.partition_point(|range| range.1 <= first));
+            let next = next.filter(|range| range.0 <= first.saturating_add(1));
+            let last = next.map_or(first, |range| range.1);
             Span { first, last, since }
         };
         let mut spans = vec![span(0, 0)];
@@ -153,10 +163,42 @@ impl<'a> GroupObjects<'a> {
         Ok(spans)
     }
 
+    /// Returns the first and the last index of each unbroken part of the stored log, in order.
+    async fn ranges(&mut self) -> Result<Vec<(u64, u64)>, ObjectError> {
+        let mut segments = match self.segments(1..=u64::MAX).await {
+            Err(error) if error.is_loss() => Vec::new(),
+            segments => segments?,
+        };
+        let named = &self.listing().await?.named;
+        let mut ranges = BTreeSet::from_iter(named.iter().map(|one| (one.first, one.last)));
+        // A listing may be stale.
+        segments.retain(|segment| !ranges.contains(&(segment.first, segment.last)));
+        let defects = self.defects(&segments).await?;
+        segments.retain(|segment| !defects.contains_key(&segment.first));
+        ranges.extend(segments.iter().map(|segment| (segment.first, segment.last)));
+        let mut joined = Vec::<(u64, u64)>::new();
+        for (first, last) in ranges {
+            match joined.last_mut() {
+                Some((_, end)) if first <= end.saturating_add(1) => *end = last.max(*end),
+                _ => joined.push((first, last)),
+            }
+        }
+        Ok(joined)
+    }
+
+    async fn listing(&mut self) -> Result<&mut Listing, ObjectError> {
+        let listing = match self.listing.take() {
+            Some(listing) => listing,
+            None => Listing::of(self.store, self.group, self.lost).await?,
+        };
+        Ok(self.listing.insert(listing))
+    }
+
     /// Returns the time of the group's first entry that has one.
     pub(super) async fn beginning(&mut self) -> Result<Option<u64>, ObjectError> {
-        let Some(first) = self.segments(1..=1).await?.pop() else {
-            return Ok(None);
+        let first = match self.log(0, 1).await {
+            Ok(segments) => segments[0],
+            Err(obstacle) => return obstacle.into_loss().map(|_| None),
         };
         let file = match self.store.segment(first).await {
             Err(error) if error.is_permanent() => return Ok(None),
@@ -227,16 +269,51 @@ impl<'a> GroupObjects<'a> {
         Ok(archive.cluster.to_native())
     }
 
-    /// Returns whether the store has all entries after `after` up to `last`.
+    /// Returns whether the manifest leads to all entries after `after` up to `last`. Other segments
+    /// do not count, because a sweep may delete them.
     pub(crate) async fn has_log(&mut self, after: u64, last: u64) -> Result<bool, ObjectError> {
-        match self.log(after, last).await {
+        match self.referenced_log(after, last).await {
             Ok(_) => Ok(after <= last),
             Err(obstacle) => obstacle.into_loss().map(|_| false),
         }
     }
 
-    /// Returns the segments with the entries after `after` up to `last`.
+    /// Returns the segments with the entries after `after` up to `last`. It takes those that the
+    /// manifest references, and fills the gaps between them from a listing.
     async fn log(&mut self, after: u64, last: u64) -> Result<Vec<Segment>, Obstacle> {
+        let defect = match self.referenced_log(after, last).await {
+            Ok(segments) => return Ok(segments),
+            Err(obstacle) => obstacle.into_loss()?,
+        };
+        let mut referenced = match self.segments(after + 1..=last).await {
+            Err(error) if error.is_loss() => Vec::new(),
+            segments => segments?,
+        };
+        let defects = self.defects(&referenced).await?;
+        referenced.retain(|segment| !defects.contains_key(&segment.first));
+        let (store, mut log) = (self.store, Vec::<Segment>::new());
+        let end = |log: &[Segment]| log.last().map_or(after, |one| one.last);
+        for next in referenced.into_iter().map(Some).chain([None]) {
+            let gap_end = next.map_or(last, |next| next.first.saturating_sub(1));
+            if end(&log) < gap_end {
+                let listing = self.listing().await?;
+                log.extend(listing.log(store, end(&log), gap_end).await?);
+                if end(&log) < gap_end {
+                    let defect = listing.defect_at(end(&log) + 1).cloned().or(defect);
+                    return Err(defect.map_or(Obstacle::NotKept, Obstacle::Object));
+                }
+            }
+            log.extend(next.filter(|next| next.last > end(&log)));
+        }
+        let next_edit = cold::name::edit(self.group, self.manifest.number + 1);
+        let is_short = self.manifest.last_index() < last;
+        let defect = defect.or(is_short.then_some(ObjectError::Missing(next_edit)));
+        self.bypassed = self.bypassed.take().or(defect);
+        Ok(log)
+    }
+
+    /// Returns the manifest's segments with the entries after `after` up to `last`.
+    async fn referenced_log(&mut self, after: u64, last: u64) -> Result<Vec<Segment>, Obstacle> {
         if after >= last {
             return Ok(Vec::new());
         }
