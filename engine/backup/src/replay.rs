@@ -1,7 +1,7 @@
 //! Rebuilds a group's state at a time from the backup, as the files from which a new cluster starts.
 //!
 //! ```text
-//! base fetched -> log applied up to the cut -> time closed, sessions forgotten -> files written
+//! base fetched -> log applied up to the cut -> verified -> time closed, sessions forgotten -> files written
 //! ```
 //!
 //! - The result depends only on the backup and the time, and not on the base, on the node, or on
@@ -131,6 +131,7 @@ pub async fn replay<M: Machine>(
     for (group, part) in (0..).zip(&route.groups).filter(|(group, _)| is_own(*group)) {
         let mut replay = Replay::new(group, groups);
         (replay.advance(&mut files, &machine, part, route.time)).await?;
+        replay.verify(&mut files, &machine, part).await?;
         restored.push(replay.finish(&mut files, &machine, members).await?);
     }
     let manifests = Vec::from_iter(restored.iter().map(|one| one.manifest.clone()));
@@ -203,7 +204,7 @@ impl<M: Machine> Replay<M> {
         self.time <= time && (base..=route.mark.index).contains(&self.applied)
     }
 
-    /// Returns the bytes of which [`Self::advance`] will report the progress at most.
+    /// Returns the bytes of which [`Self::advance`] and [`Self::verify`] report the progress at most.
     ///
     /// # Errors
     /// Fails if the route's base cannot be read.
@@ -238,6 +239,39 @@ impl<M: Machine> Replay<M> {
         }
         self.load_saved(files, machine)?;
         self.time = time;
+        self.apply_log(files, route, false).await
+    }
+
+    /// Compares the state with the route's mark, unless [`Self::advance`] has done so on the same
+    /// route. The state is saved, brought to the mark and then loaded again, so it does not change.
+    ///
+    /// # Errors
+    /// Fails if the digests differ, or like [`Self::advance`].
+    pub async fn verify(
+        &mut self,
+        files: &mut Files<'_>,
+        machine: &impl Fn(u64) -> M,
+        route: &GroupRoute,
+    ) -> Result<(), ReplayError> {
+        if self.applied + 1 >= route.mark.index {
+            return Ok(());
+        }
+        let checkpoint = self.checkpoint(files, machine).await?;
+        let at_cut = Self::resume(checkpoint, self.groups, self.time);
+        let mut ahead = std::mem::replace(self, at_cut);
+        ahead.load_saved(files, machine)?;
+        ahead.time = u64::MAX;
+        ahead.apply_log(files, route, true).await
+    }
+
+    /// Applies the route's log up to the cut. `is_resumed` says that the progress of the first
+    /// segment has been reported before.
+    async fn apply_log(
+        &mut self,
+        files: &mut Files<'_>,
+        route: &GroupRoute,
+        mut is_resumed: bool,
+    ) -> Result<(), ReplayError> {
         let store = files.store;
         let download = |segment: Segment| async move { (segment, store.segment(segment).await) };
         let mut downloads =
@@ -246,7 +280,9 @@ impl<M: Machine> Replay<M> {
             // The pause lets the runner start the next download.
             store.pause(0).await;
             let is_cut = self.apply_segment(files, (segment, file?), route).await?;
-            files.report(segment.bytes);
+            if !std::mem::take(&mut is_resumed) {
+                files.report(segment.bytes);
+            }
             if is_cut {
                 return Ok(());
             }

@@ -318,6 +318,29 @@ fn a_wrong_digest_and_a_missing_segment_are_refused() {
 }
 
 #[test]
+fn a_time_before_its_moment_is_compared_with_the_mark_too() {
+    let mut cluster = Cluster::after(2);
+    let at = cluster.batches[3].0 - 1;
+    let mut route = cluster.history.route(Some(at)).unwrap();
+    assert!(cluster.fresh(at).cut + 1 < route.groups[0].mark.index);
+    route.groups[0].mark.digest ^= 1;
+    let refused = cluster.restore(&route, &MemoryStore::new(1));
+    assert!(
+        matches!(refused, Err(ReplayError::Diverged { .. })),
+        "{refused:?}"
+    );
+}
+
+#[test]
+fn a_restore_needs_no_manifest() {
+    let mut cluster = Cluster::after(7);
+    let times = [1, 9, 13].map(|nth| cluster.batches[nth].0);
+    let expected = times.map(|at| cluster.fresh(at));
+    cluster.history.lose_manifest(0);
+    assert_eq!(times.map(|at| cluster.fresh(at)), expected);
+}
+
+#[test]
 fn a_restore_that_fails_at_any_step_is_repeated_without_its_finished_chapters() {
     let mut cluster = Cluster::after(6);
     let (route, whole) = (cluster.history.route(None).unwrap(), MemoryStore::new(0));

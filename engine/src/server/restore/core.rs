@@ -76,10 +76,10 @@ impl Core {
         Ok(bytes)
     }
 
-    /// Brings the core's groups to the route's time.
+    /// Brings the core's groups to the route's time. If `verifies`, each is also compared with its mark.
     pub(super) fn advance(
         &mut self,
-        route: &Route,
+        (route, verifies): (&Route, bool),
         machine: NewMachine<'_>,
         progress: &dyn Fn(u64),
     ) -> Result<(), ReplayError> {
@@ -91,6 +91,9 @@ impl Core {
                 replay
                     .advance(&mut files, &machine, part, route.time)
                     .await?;
+                if verifies {
+                    replay.verify(&mut files, &machine, part).await?;
+                }
             }
             Ok(())
         })

@@ -42,6 +42,8 @@ pub(super) struct Run<'a> {
     cores: Vec<Core>,
     /// The time at which all groups are, or `None` if they are not at one time.
     time: Option<u64>,
+    /// False for a standby, which cannot afford a snapshot to verify each moment.
+    finishes: bool,
     keys: Option<FolderKeys>,
     _lock: Lock,
 }
@@ -96,6 +98,7 @@ impl<'a> Run<'a> {
             record,
             machine,
             cores,
+            finishes,
             keys,
             _lock: lock,
         })
@@ -189,7 +192,8 @@ impl<'a> Run<'a> {
             report(Progress::Working { time, done, total });
         };
         progress(0);
-        self.on_all_cores(|core, machine| core.advance(route, machine, &progress))
+        let goal = (route, self.finishes);
+        self.on_all_cores(|core, machine| core.advance(goal, machine, &progress))
     }
 
     fn on_all_cores(
