@@ -38,6 +38,8 @@ pub mod standby;
 
 pub mod state;
 
+mod tail;
+
 pub mod uploader;
 pub mod verification;
 

@@ -6,6 +6,7 @@
 //! - A moment's time comes from the groups' ledgers and never from the maker's clock, so a wrong
 //!   clock cannot put a moment into the future.
 //! - A maker's moments have strictly rising times, after those that the store had at its start.
+//! - Every mark of a moment has been found in the stored log, so the moment is of the store's history.
 //! - The maker keeps nothing durable, and may be dropped at any point. Two makers at once only
 //!   duplicate work, because each moment is correct by itself.
 
@@ -150,7 +151,7 @@ async fn prepare(shared: &Shared<'_>, marker: &mut Marker<'_>) -> Result<(), Obs
     if let Some(time) = newest_moment(store, u64::MAX).await? {
         let age = store.wall().saturating_sub(time);
         shared.report(|report| {
-            report.complete(i128::from(store.now()) - i128::from(age));
+            report.inherit(i128::from(store.now()) - i128::from(age));
             report.newest = Some(time);
         });
         let moment = match StoredMoment::get(store, time).await {

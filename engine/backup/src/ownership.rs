@@ -118,8 +118,7 @@ async fn open(store: &Store, segment: Segment) -> Result<SegmentReader<Vec<u8>>,
     SegmentReader::open(file).map_err(|damage| ObjectError::damaged(&segment.object(), damage))
 }
 
-/// Returns an entry of a stored segment. A manifest shows only that the store has some entry at an
-/// index, so a moment checks with this function that the entry is its own mark.
+/// Downloads a stored segment, and returns one of its entries.
 ///
 /// # Errors
 /// Fails if the segment cannot be read, or does not hold this index.

@@ -342,3 +342,61 @@ fn the_stored_log_of_another_history_completes_no_moment() {
     assert!(obstacle.contains("another history"), "{obstacle}");
     assert_eq!(copy.moments().len(), moments);
 }
+
+#[test]
+fn an_idle_group_of_another_history_does_not_adopt_the_stores_mark() {
+    let [mut first, mut copy] = [0, 1].map(|skew| {
+        let mut cluster = Cluster::new(1, 5);
+        cluster.groups[0].borrow_mut().skew = skew;
+        cluster.write(0, 0);
+        cluster.start_maker();
+        cluster.pass(5, &[]);
+        cluster
+    });
+    let mark = |it: &mut Cluster| it.moments().pop().unwrap().marks().next().unwrap();
+    assert_eq!(mark(&mut first).index, mark(&mut copy).index);
+    copy.makers.clear();
+    copy.store().memory = first.store().memory.take();
+    copy.groups[0].borrow_mut().uploads = false;
+    let moments = copy.moments().len();
+    copy.start_maker();
+    copy.pass(10, &[]);
+    assert_eq!(copy.moments().len(), moments);
+    assert!(copy.age() > 10 * SECOND && copy.report().is_inherited());
+}
+
+#[test]
+fn a_group_that_loses_entries_while_the_maker_runs_completes_no_moment() {
+    let mut cluster = running(2);
+    cluster.groups[1].swap(&Cluster::new(2, 5).groups[1]);
+    cluster.groups[1].borrow_mut().uploads = false;
+    let newest = cluster.report().newest;
+    cluster.pass(6, &[0, 1]);
+    assert_eq!(cluster.moments().pop().map(|it| it.time()), newest);
+    assert!(cluster.age() > 6 * SECOND && !cluster.report().is_inherited());
+    let obstacle = cluster.report().obstacle().unwrap().to_string();
+    assert!(
+        obstacle.contains("another history of group 1"),
+        "{obstacle}"
+    );
+}
+
+#[test]
+fn an_idle_group_whose_mark_is_lost_before_its_moment_is_marked_again() {
+    let mut cluster = running(2);
+    cluster.pass(6, &[0]);
+    cluster.groups[0].borrow_mut().uploads = false;
+    let change = cluster.write(1, 0);
+    cluster.pass(4, &[0]);
+    let prefix = cold::name::segments_of(1);
+    let names = cluster.memory().objects().map(|(name, _)| name);
+    let newest = names.filter(|name| name.starts_with(&prefix)).max();
+    let newest = newest.unwrap().to_owned();
+    cluster.memory().lose(&newest);
+    cluster.groups[0].borrow_mut().uploads = true;
+    cluster.pass(15, &[0]);
+    assert!(cluster.age() < 3 * SECOND, "{:?}", cluster.report());
+    let newest = cluster.report().newest;
+    let route = cluster.run(async |store| backup::catalog::route(store, newest).await);
+    assert!(contains(&route.unwrap().moment, 1, change));
+}

@@ -61,10 +61,12 @@ impl BackupAge {
         let mut known = self.known();
         if let Some(age) = report.age(now.0) {
             let complete_at = i128::from(now.0) - i128::from(age);
-            // A new maker knows only the moment's time, and not for how long it had everything.
-            known.complete_at = match known.newest {
-                Some(_) => known.complete_at.max(complete_at),
-                None => complete_at,
+            known.complete_at = match (known.newest, report.is_inherited()) {
+                (None, false) => complete_at,
+                (None, true) => known.complete_at.min(complete_at),
+                (Some(_), false) => known.complete_at.max(complete_at),
+                // A new maker knows only the moment's time, and not for how long it had everything.
+                (Some(_), true) => known.complete_at,
             };
             known.newest = report.newest;
         }

@@ -375,6 +375,29 @@ impl Decoder {
         Ok(())
     }
 
+    /// Returns the position in the object of the chunk with this number, or the object's length if
+    /// there is no such chunk.
+    #[must_use]
+    pub fn offset_of(&self, chunk: u64) -> u64 {
+        let key_bytes = self.headed.key.as_ref().map_or(0, |key| key.0.len());
+        let before = chunk.saturating_mul(CHUNK_BYTES as u64);
+        object_bytes(before.min(self.headed.segment.bytes), key_bytes)
+    }
+
+    /// Returns the part of the file in `bytes`, which begin with the chunk of this number. It ends
+    /// with the last complete chunk. Chunks are checked and authenticated, but the file's hash is not.
+    ///
+    /// # Errors
+    /// Fails at the first invalid chunk, or if the bytes go beyond the object's end.
+    pub fn part(&mut self, chunk: u64, bytes: &[u8]) -> Result<Vec<u8>, ObjectError> {
+        let before = chunk.saturating_mul(CHUNK_BYTES as u64);
+        self.plain_bytes = before.min(self.headed.segment.bytes);
+        (self.skip, self.seen, self.file) = (0, self.offset_of(chunk), Some(Vec::new()));
+        self.pending.clear();
+        self.take(bytes)?;
+        Ok(self.file.take().unwrap_or_default())
+    }
+
     fn chunk(&mut self) -> Result<(), ObjectError> {
         let at = self.plain_bytes;
         let (crc, stored) = self

@@ -12,9 +12,9 @@ use super::SECOND;
 use crate::error::ObjectError;
 use crate::moment::Mark;
 use crate::name::StateName;
-use crate::ownership::{NEW_PREFIX, stored_entry};
 use crate::runner::Store;
 use crate::state::{self, StoredState};
+use crate::tail::entry_near_end;
 
 /// The time between two surveys, which notice what retention or an accident has removed.
 const SURVEY_EVERY_NS: u64 = 600 * SECOND;
@@ -47,8 +47,8 @@ pub(super) struct Holdings {
     log: Option<RangeInclusive<u64>>,
     listed_at: u64,
     surveyed_at: Option<u64>,
-    /// The last mark that was recognized in the stored log, and whether that was since the survey.
-    recognized: (u64, bool),
+    /// The index and the tag of the last mark that was recognized in the stored log.
+    recognized: (u64, u64),
 }
 
 impl Holdings {
@@ -62,7 +62,7 @@ impl Holdings {
             log: None,
             listed_at: 0,
             surveyed_at: None,
-            recognized: (0, false),
+            recognized: (0, 0),
         }
     }
 
@@ -72,7 +72,7 @@ impl Holdings {
     }
 
     pub(super) const fn survey_again(&mut self) {
-        (self.surveyed_at, self.recognized.1) = (None, false);
+        self.surveyed_at = None;
     }
 
     /// Makes the next update read the manifest from its beginning, because objects have vanished.
@@ -176,31 +176,32 @@ impl Holdings {
         Ok(())
     }
 
-    /// Checks once after each survey that the stored entry at a mark's index is that mark. A cluster
-    /// that was put back from a copy has other entries than its store at the same indexes.
-    pub(super) async fn recognize(
+    /// Returns whether the stored entry at this index is the mark with this tag. A manifest shows
+    /// only that the store has some entry there, which may be that of another history.
+    pub(super) async fn recognizes(
         &mut self,
         store: &Store,
         index: u64,
         tag: u64,
-    ) -> Result<(), ObjectError> {
-        if tag == 0 || self.recognized.1 || self.recognized.0 == index {
-            return Ok(());
+    ) -> Result<bool, ObjectError> {
+        // A mark without a tag is from a stored moment, whose maker has recognized it.
+        if tag == 0 || self.recognized == (index, tag) {
+            return Ok(true);
         }
-        let manifest = match self.manifest.holding(index) {
-            Some(_) => self.manifest.clone(),
-            None => store.manifest(self.manifest.clone(), index..=index).await?,
+        let mut line = self.manifest.holding(index).copied();
+        if line.is_none() {
+            let manifest = store.manifest(self.manifest.clone(), index..=index).await?;
+            line = manifest.holding(index).copied();
+        }
+        let Some(line) = line else {
+            return Ok(false);
         };
-        let Some(segment) = manifest.holding(index).map(|line| line.segment) else {
-            return Ok(());
-        };
-        let entry = stored_entry(store, segment, index).await;
+        let entry = entry_near_end(store, line.segment, index).await;
         // The segment may have been merged into another, which the next survey finds.
-        if entry.inspect_err(|_| self.survey_again())?.payload != tag.to_le_bytes() {
-            let cause = format!("its entry {index} is from another history; {NEW_PREFIX}");
-            return Err(ObjectError::damaged(&segment.object(), cause));
+        let is_own = entry.inspect_err(|_| self.survey_again())?.payload == tag.to_le_bytes();
+        if is_own {
+            self.recognized = (index, tag);
         }
-        self.recognized = (index, true);
-        Ok(())
+        Ok(is_own)
     }
 }

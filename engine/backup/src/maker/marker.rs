@@ -45,12 +45,16 @@ struct Group {
 }
 
 impl Group {
-    /// Returns whether the mark may lack a change that began at or before `time`. A leader that has
-    /// lost the mark also needs a new one, because it would not upload its log.
+    /// Returns whether the mark may lack a change that began at or before `time`. That is also so if
+    /// it is not the group's newest mark: the group may have another history by now, and a leader
+    /// that has lost the mark would not upload its log.
     fn has_changed_by(&self, time: u64) -> bool {
-        let (index, marks) = (self.mark.index, self.marks);
-        let is_later = marks.marked_at == index && marks.first_change > time;
-        index == 0 || marks.marked_at < index || marks.changed_at >= index && !is_later
+        let (mark, marks) = (self.mark, self.marks);
+        let is_newest = marks.marked_at == mark.index
+            && marks.marked_time == mark.time
+            && marks.marked_digest == mark.digest;
+        let has_change = marks.changed_at >= mark.index && marks.first_change <= time;
+        mark.index == 0 || !is_newest || has_change
     }
 }
 
@@ -78,7 +82,7 @@ impl<'a> Marker<'a> {
         }
     }
 
-    /// Adopts the store's newest moment, so that groups which are still idle need no new marks.
+    /// Adopts the store's newest moment, so that idle groups which confirm its marks need no new ones.
     pub(super) fn continue_from(&mut self, time: u64, moment: Option<&StoredMoment>) {
         self.last_time = time;
         let marks = moment.into_iter().flat_map(StoredMoment::marks);

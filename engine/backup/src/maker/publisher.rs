@@ -1,5 +1,6 @@
 //! Stores a draft as a moment, once the store has every group's part of it.
 
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -13,6 +14,7 @@ use super::{Draft, Obstacle, SECOND, Shared};
 use crate::error::ObjectError;
 use crate::mutants::{Mutant, is_planted};
 use crate::name;
+use crate::ownership::NEW_PREFIX;
 
 /// The number of groups that are looked at concurrently.
 const AT_ONCE: usize = 64;
@@ -47,7 +49,8 @@ pub(super) async fn run(shared: &Shared<'_>) -> Infallible {
                 .pause(((store.now() - since) / 8).clamp(PAUSE_NS_MIN, 2 * SECOND))
                 .await;
             let obstacle = publish(shared, &mut groups).await.err();
-            let is_over = matches!(obstacle, None | Some(Obstacle::State(_)));
+            let is_over = matches!(obstacle, None | Some(Obstacle::State(_)))
+                || shared.drafts.borrow().is_empty();
             shared.report(|report| report.of_store = obstacle);
             if is_over {
                 break;
@@ -84,8 +87,16 @@ async fn publish(shared: &Shared<'_>, groups: &mut [Holdings]) -> Result<(), Obs
         finish(None);
         return Err(Obstacle::State(group as u64));
     }
-    let all = groups.iter_mut().zip(&draft.moment.marks).zip(&draft.tags);
-    run_all(all.map(|((group, mark), tag)| group.recognize(store, mark.index, *tag))).await?;
+    if let Some(group) = foreign_group(shared, groups, draft)
+        .await?
+        .filter(|_| is_checked)
+    {
+        finish(None);
+        let index = draft.moment.marks[group].index;
+        return Err(Obstacle::Store(format!(
+            "it has another history of group {group}, whose entry {index} is not this cluster's; {NEW_PREFIX}"
+        )));
+    }
     draft.moment.put(store).await?;
     if let Policy::Lock(seconds) = shared.settings.policy {
         let until = (store.wall() / SECOND).saturating_add(seconds);
@@ -97,6 +108,30 @@ async fn publish(shared: &Shared<'_>, groups: &mut [Holdings]) -> Result<(), Obs
         report.complete(draft.complete_at);
     });
     Ok(())
+}
+
+/// Returns a group whose stored log has another entry in the place of this draft's mark.
+async fn foreign_group(
+    shared: &Shared<'_>,
+    groups: &mut [Holdings],
+    draft: &Draft,
+) -> Result<Option<usize>, ObjectError> {
+    let foreign = &Cell::new(None);
+    let all = groups.iter_mut().enumerate();
+    run_all(all.map(|(nth, group)| async move {
+        let (index, tag) = (draft.moment.marks[nth].index, draft.tags[nth]);
+        let is_own = group.recognizes(&shared.store, index, tag).await;
+        // An idle group would otherwise keep the mark that cannot be read.
+        if is_own.as_ref().is_err_and(ObjectError::is_loss) {
+            shared.are_broken[nth].set(true);
+        }
+        if !is_own? {
+            foreign.set(Some(nth));
+        }
+        Ok(())
+    }))
+    .await?;
+    Ok(foreign.get())
 }
 
 /// Updates the knowledge of those groups whose marks in this draft were not stored yet, and of a few

@@ -41,6 +41,7 @@ pub struct Report {
     pub thinning_error: Option<ObjectError>,
     /// The monotonic time before which the newest moment has every change.
     pub(super) complete_at: Option<i128>,
+    is_inherited: bool,
     pub(super) of_marks: Option<Obstacle>,
     pub(super) of_store: Option<Obstacle>,
 }
@@ -59,7 +60,19 @@ impl Report {
         self.of_marks.as_ref().or(self.of_store.as_ref())
     }
 
+    /// Returns true if the age is that of a moment which the maker found at its start. That moment
+    /// may be of another history, so it must not lower an age that is known already.
+    #[must_use]
+    pub const fn is_inherited(&self) -> bool {
+        self.is_inherited
+    }
+
+    pub(super) const fn inherit(&mut self, at: i128) {
+        (self.complete_at, self.is_inherited) = (Some(at), true);
+    }
+
     pub(super) fn complete(&mut self, at: i128) {
         self.complete_at = self.complete_at.max(Some(at));
+        self.is_inherited = false;
     }
 }

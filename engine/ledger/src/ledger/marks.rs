@@ -78,6 +78,8 @@ impl Ledger {
             self.marks.changed_at.set(index.saturating_sub(1));
         }
         self.marks.marked_at.set(index);
+        self.marks.marked_time.set(self.timestamp);
+        self.marks.marked_digest.set(digest);
         if wants_snapshot {
             self.marks.snapshot_at.set(index);
         }

@@ -41,4 +41,9 @@ pub struct Marks {
     pub first_change: U64,
     /// The group's level.
     pub level: U64,
+    /// The ledger's last timestamp after the newest mark.
+    pub marked_time: U64,
+    /// The ledger's digest just before the newest mark. Another history may have a mark at the same
+    /// index.
+    pub marked_digest: U128,
 }
