@@ -6,7 +6,7 @@
 //! - In every fifth round through the configurations, nodes are also added and removed under new
 //!   ids.
 //! - Seeds from [`stack::FIRST_SEED`] on run the production stack, which has its own
-//!   configurations.
+//!   configurations. Those from [`stack::FIRST_BACKUP_SEED`] on have backups, and others again.
 //! - A campaign reports its seeds, the simulated hours, the faults by kind, and the operations
 //!   checked.
 
@@ -95,6 +95,8 @@ pub struct Campaign {
     moving: Vec<Asked>,
     /// The worlds of the production stack.
     stack: Vec<Asked>,
+    /// The worlds of the production stack with backups.
+    backups: Vec<Asked>,
 }
 
 impl Campaign {
@@ -117,6 +119,7 @@ impl Campaign {
             settled,
             moving,
             stack: stack::worlds::all(),
+            backups: stack::worlds::with_backups(),
         })
     }
 
@@ -139,6 +142,9 @@ impl Campaign {
     /// Returns the configuration that this seed runs.
     #[must_use]
     pub fn of(&self, seed: u64) -> &Asked {
+        if seed >= stack::FIRST_BACKUP_SEED {
+            return &self.backups[(seed % self.backups.len() as u64) as usize];
+        }
         if seed >= stack::FIRST_SEED {
             return &self.stack[(seed % self.stack.len() as u64) as usize];
         }

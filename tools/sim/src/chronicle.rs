@@ -7,6 +7,7 @@
 //! - At the same index, all replicas apply the same command, reply with the same bytes and have the
 //!   same digest.
 
+mod books;
 mod watched;
 
 use std::cell::RefCell;
@@ -15,6 +16,7 @@ use std::rc::Rc;
 
 use raft::state_machine::Command;
 
+pub(crate) use self::books::Books;
 pub use self::watched::{Flaw, Watched};
 use crate::build::Met;
 use crate::verdict::{Broken, Scope};
@@ -43,6 +45,8 @@ pub struct Applied {
 #[derive(Debug, Default)]
 struct Inner {
     groups: BTreeMap<Scope, BTreeMap<u64, Applied>>,
+    /// The ledgers after each entry, in worlds with backups.
+    books: BTreeMap<Scope, BTreeMap<u64, Books>>,
     /// The total size of each group's commands.
     agreed_bytes: BTreeMap<Scope, u64>,
     broken: Option<Broken>,

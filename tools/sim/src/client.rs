@@ -88,6 +88,8 @@ pub struct Client {
     /// The consistency option that the last answer claims to meet. It is kept until it has been
     /// checked.
     pub(crate) granted: Option<Demand>,
+    /// The number of the client's cluster, once it was restored from its backup.
+    pub(crate) successor: Option<u64>,
     current: Option<Current>,
     next_at: u64,
     attempts: u64,
@@ -144,6 +146,7 @@ impl Client {
             regions: Vec::new(),
             demands: None,
             granted: None,
+            successor: None,
             current: None,
             next_at: now,
             attempts: (setup.number as u64 + 1) << 40,
@@ -442,7 +445,8 @@ impl Client {
             else {
                 return;
             };
-            let session = Session::new(cluster_id(scope.cluster), Codec::None, self.pool.clone());
+            let cluster = self.successor.unwrap_or(cluster_id(scope.cluster));
+            let session = Session::new(cluster, Codec::None, self.pool.clone());
             let mut wire = Wire { end, session };
             wire.write(&self.network);
             self.wires.insert(key, wire);

@@ -272,9 +272,14 @@ pub fn sit(candidate: Candidate, others_max: u64) -> Mark {
     let mut kinds = [0, MOVING, LOSING, CLOCKS];
     let first = candidate.seeds.first().copied().unwrap_or(0);
     kinds.sort_by_key(|&kind| !(kind..kind + MOVING).contains(&first));
-    // Only the worlds with actions, or with the production stack, reach the faults that belong to
-    // them.
-    let own = [stack::FIRST_SEED, actions::FIRST_SEED].into_iter();
+    // Only the worlds with actions, with the production stack or with backups reach the faults that
+    // belong to them.
+    let own = [
+        stack::FIRST_BACKUP_SEED,
+        stack::FIRST_SEED,
+        actions::FIRST_SEED,
+    ]
+    .into_iter();
     let kinds = own
         .filter(|kind| (*kind..kind + MOVING).contains(&first))
         .chain(kinds);

@@ -8,7 +8,7 @@
 //!     transport network     the production endpoint over simulated streams
 //!     clock     chance      a node's clocks; random numbers
 //!     object_store keeper   the simulated object store; its encryption keys
-//!   stack                   gateways, sessions, peering and operators, with their checker
+//!   stack                   gateways, sessions, peering, backups and operators, with checkers
 //!   actions                 operator actions on single nodes
 //!   health_judge            checks `status`, `/ready` and the levels of groups
 //!   judges, chronicle       check Raft and the state machines after every turn

@@ -15,6 +15,7 @@ pub(crate) use list::candidates;
 
 #[cfg(feature = "mutants")]
 mod list {
+    use backup::mutants::Mutant as K;
     use cold::mutants::Mutant as S;
     use ledger::mutants::Mutant as B;
     use raft::mutants::Mutant as C;
@@ -23,7 +24,7 @@ mod list {
     use wal::mutants::Mutant as L;
 
     use super::Candidate;
-    use crate::plan::Mutant::{self, Books, Chains, Consensus, Log, Stored, Turn};
+    use crate::plan::Mutant::{self, Backup, Books, Chains, Consensus, Log, Stored, Turn};
     use crate::plan::Planted;
 
     /// The name of a bug, its mutant, and the seeds that catch it.
@@ -343,6 +344,36 @@ mod list {
             "stack-reads-on-after-a-restore",
             Chains(X::CursorUnchecked),
             &[10_000_000],
+        ),
+        (
+            "backup-does-not-confirm-idle-groups",
+            Backup(K::IdleGroupUnconfirmed),
+            &[20_000_000],
+        ),
+        (
+            "backup-stores-a-moment-before-its-log",
+            Backup(K::MomentBeforeItsLog),
+            &[20_000_000],
+        ),
+        (
+            "backup-is-cut-by-the-clock-of-entries",
+            Backup(K::CutByEntryClock),
+            &[20_000_000],
+        ),
+        (
+            "backup-loses-its-base-to-retention",
+            Backup(K::BaseStateRemoved),
+            &[20_000_000],
+        ),
+        (
+            "backup-is-reconciled-despite-silence",
+            Chains(X::VoidsBeforeAllAnswered),
+            &[20_000_000],
+        ),
+        (
+            "backup-lets-a-successor-decide",
+            Chains(X::SuccessorDecides),
+            &[20_000_000],
         ),
         (
             "books-mix-moments-in-a-read",

@@ -7,6 +7,7 @@ use shard::open::OpenError;
 use shard::sealed_segments::History;
 use shard::setup::Setup;
 use shard::shard::{NextTurn, Shard};
+use wal::archive::FileKind;
 use wal::device::memory::{Crash, MemoryDevice, MemoryDisk};
 use wal::{Identity, Opening, Options, WalError, archive::memory::MemoryStore};
 
@@ -19,7 +20,7 @@ use crate::counted::Counted;
 use crate::faults::Kind;
 use crate::judges::Judged;
 use crate::network::{Machine, Network, Place};
-use crate::object_store::{SimObjectStore, SimStoreClient};
+use crate::object_store::{NodeUploader, SimObjectStore, SimStoreClient};
 use crate::plan::Plan;
 use crate::transport::{self, SimTransport};
 use crate::verdict::{Broken, Scope};
@@ -82,6 +83,13 @@ pub struct Node {
     pub election_ns: u64,
     /// The command-line flags and resource limits of the node's next start.
     pub(crate) flags: Flags,
+    /// The number of the node's cluster. It is [`cluster_id`] until the cluster is restored from its
+    /// backup.
+    pub(crate) cluster_number: u64,
+    /// True from the loss of all disks of the cluster until it is restored. The node cannot start.
+    pub(crate) is_erased: bool,
+    /// The uploader of the running process in a world with backups. The cores then have none.
+    pub(crate) uploader: Option<NodeUploader>,
 }
 
 /// A running core.
@@ -127,6 +135,16 @@ impl Node {
         !self.cores.is_empty()
     }
 
+    /// Returns whether the node's cluster was restored from a backup.
+    pub(crate) fn is_restored(&self) -> bool {
+        self.cluster_number != cluster_id(self.cluster)
+    }
+
+    /// Returns the cluster's object store in a world with backups.
+    pub(crate) fn backup(&self) -> &SimObjectStore {
+        self.object_store.as_ref().expect("the world has backups")
+    }
+
     /// Returns the identity of one of the node's cores, for the checkers.
     #[must_use]
     pub fn judged(&self, core: u16) -> Judged {
@@ -155,6 +173,12 @@ impl Node {
         network.power_on(self.number);
         (self.may_misread, self.slow_ns) = (false, 0);
         let (mut cores, newest_time) = (Vec::new(), std::sync::Arc::default());
+        let backup = self.object_store.as_ref().filter(|_| plan.has_backup());
+        self.uploader = backup.zip(plan.history).map(|(store, history)| {
+            let cluster = self.cluster_number.into();
+            let (history, seed) = (History { cluster, ..history }, plan.seed ^ incarnation << 8);
+            NodeUploader::new(store, history, plan.cores, seed)
+        });
         for core in 0..plan.cores {
             let (mut shard, opening) =
                 match self.open(core, plan, network, chronicle, incarnation, now) {
@@ -167,7 +191,7 @@ impl Node {
                 };
             shard.share_time(std::sync::Arc::clone(&newest_time));
             if let Some(history) = plan.history {
-                let cluster = u128::from(cluster_id(self.cluster));
+                let cluster = u128::from(self.cluster_number);
                 let opened = shard.open_history(History { cluster, ..history });
                 opened.map_err(|error| Broken::CannotOpen {
                     node: self.number,
@@ -206,17 +230,7 @@ impl Node {
         let config = self.config(core, plan.cores, incarnation);
         let tcp = SimTransport::open(network, place, self.number, config, local)
             .expect("the configuration is sound");
-        let cluster = cluster_id(self.cluster);
-        let identity = Identity {
-            cluster: u128::from(cluster),
-            node: u64::from(self.id.0),
-            log: u32::from(core),
-        };
-        let mut options = Options::small(identity, RECORD_BYTES);
-        options.segments_max = SEGMENTS_MAX;
-        if plan.swarm.kinds.contains(&Kind::QuietCorruption) {
-            options.scrub_bytes_per_second = SCRUB_RATE;
-        }
+        let options = self.log_options(core, plan);
         let setup = Setup {
             node: self.id,
             core,
@@ -228,7 +242,7 @@ impl Node {
             heartbeat_interval: self.election_ns / 8,
             stopwatch: false,
             window_bytes: plan.window_bytes,
-            is_rejoining: self.flags.is_disk_lost,
+            is_rejoining: self.flags.is_disk_lost || self.lacks_restored_state(core),
             retention: plan.retention,
             seed: plan.seed ^ incarnation << 8 ^ u64::from(core),
         };
@@ -256,6 +270,27 @@ impl Node {
         Ok((shard, opening))
     }
 
+    pub(crate) fn log_options(&self, core: u16, plan: &Plan) -> Options {
+        let identity = Identity {
+            cluster: u128::from(self.cluster_number),
+            node: u64::from(self.id.0),
+            log: u32::from(core),
+        };
+        let mut options = Options::small(identity, RECORD_BYTES);
+        options.segments_max = SEGMENTS_MAX;
+        if plan.swarm.kinds.contains(&Kind::QuietCorruption) {
+            options.scrub_bytes_per_second = SCRUB_RATE;
+        }
+        options
+    }
+
+    /// Returns whether a core of a restored cluster has no state at all. Production takes that for a
+    /// replaced disk.
+    fn lacks_restored_state(&self, core: u16) -> bool {
+        let names = || self.stores[usize::from(core)].names();
+        self.is_restored() && names().iter().all(|name| name.kind != FileKind::Manifest)
+    }
+
     /// Connects the shard to the object store, if the run has one.
     fn give_past(
         &self,
@@ -264,6 +299,10 @@ impl Node {
         plan: &Plan,
         incarnation: u64,
     ) -> Option<SimStoreClient> {
+        if let Some(uploader) = &self.uploader {
+            shard.set_store_client(uploader.client(core));
+            return None;
+        }
         let uploader = SimStoreClient::new(
             self.object_store.as_ref()?,
             plan.history?,
@@ -289,7 +328,7 @@ impl Node {
     fn config(&self, core: u16, cores: u16, incarnation: u64) -> TransportConfig {
         let others = self.listed().filter(|(id, _)| *id != self.id);
         TransportConfig {
-            cluster: cluster_id(self.cluster),
+            cluster: self.cluster_number,
             node: self.id.0,
             core,
             cores,
@@ -324,6 +363,7 @@ impl Node {
             network.power_off(self.number);
         }
         self.cores.clear();
+        self.uploader = None;
         self.paused_until = 0;
         self.frozen_at = None;
         for disk in &self.disks {
@@ -401,7 +441,7 @@ pub fn place_of(node: usize, core: u16, cores: u16) -> Place {
     node * usize::from(cores) + usize::from(core)
 }
 
-/// Returns the id that a cluster uses in handshakes and on disks.
+/// Returns the id that a cluster uses in handshakes and on disks, until it is restored from a backup.
 #[must_use]
 pub fn cluster_id(cluster: usize) -> u64 {
     0xC1_0000 + cluster as u64

@@ -7,6 +7,10 @@
 //! - The store never loses an acknowledged file, so a missing file is a bug in the code that
 //!   deletes files.
 
+mod backups;
+mod reader;
+mod uploader;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -27,11 +31,14 @@ use shard::offload::{LookupOutcome, LookupResult, StoreClient, StoreCounts, Uplo
 use shard::receipt::Receipt;
 use shard::sealed_segments::{History, IndexRanges};
 
+pub(crate) use self::reader::Reader;
+pub(crate) use self::uploader::NodeUploader;
 use crate::chance::Chance;
 use crate::faults::Kind;
 use crate::keeper::Keeper;
 
 const MILLISECOND: u64 = 1_000_000;
+const SECOND: u64 = 1_000 * MILLISECOND;
 /// The maximum number of files that wait for upload on one core, as in production.
 const WAITING_MAX: usize = 4;
 /// The maximum total size of the files that one core transfers at a time.
@@ -67,6 +74,13 @@ struct Inner {
     keeper: Option<Keeper>,
     /// The number of segments that were merged.
     joined: u64,
+    /// The reading of the store's clock at the start of the run, in nanoseconds.
+    epoch: u64,
+    /// The retention of the cluster's backup.
+    policy: Policy,
+    /// The latest Unix time that a thread which applies retention has seen.
+    wall_max: u64,
+    has_reader_written: bool,
 }
 
 /// The store of a cluster; clones share it.
@@ -74,9 +88,26 @@ struct Inner {
 pub struct SimObjectStore(Rc<RefCell<Inner>>);
 
 impl SimObjectStore {
+    /// Creates the empty store of a cluster. `number` distinguishes it from the run's other stores.
+    pub(crate) fn of_cluster(plan: &crate::plan::Plan, number: u64) -> Self {
+        let (seed, repeats) = (plan.seed ^ number << 40, plan.asked.planted.keys_repeat);
+        let keeper = plan.is_secret.then(|| Keeper::new(seed, repeats));
+        let store = Self::new(seed, (MILLISECOND, 60 * MILLISECOND), keeper);
+        // The kept periods are short enough for objects to expire within a run.
+        let policies = [
+            Policy::Keep,
+            Policy::Expire(3),
+            Policy::Expire(6),
+            Policy::Lock(4),
+        ];
+        match plan.has_backup() {
+            true => store.for_backup(Chance::named(seed, "retention").pick(&policies)),
+            false => store,
+        }
+    }
+
     /// Creates an empty store whose latency lies within `latency_ns`.
-    #[must_use]
-    pub(crate) fn new(seed: u64, latency_ns: (u64, u64), keeper: Option<Keeper>) -> Self {
+    fn new(seed: u64, latency_ns: (u64, u64), keeper: Option<Keeper>) -> Self {
         let mut dice = Chance::named(seed, "object store");
         let dice = Box::new(move || dice.roll());
         let mut store = Memory::with_faults(Faults::default(), dice);
@@ -94,6 +125,10 @@ impl SimObjectStore {
             now: 0,
             late: Vec::new(),
             told: BTreeMap::new(),
+            epoch: 0,
+            policy: Policy::Keep,
+            wall_max: 0,
+            has_reader_written: false,
         })))
     }
 
@@ -101,7 +136,17 @@ impl SimObjectStore {
     pub fn set_now(&self, now: u64) {
         let mut inner = self.0.borrow_mut();
         inner.now = now;
-        inner.store.now = now / (1_000 * MILLISECOND);
+        inner.store.now = (inner.epoch + now) / SECOND;
+    }
+
+    pub(crate) fn is_encrypted(&self) -> bool {
+        self.0.borrow().keeper.is_some()
+    }
+
+    /// Records that a core is told that the store has a group's entries in this range.
+    fn confirm(&self, group: u64, since: u64, last: u64) {
+        let told = &mut self.0.borrow_mut().told;
+        told.entry(group).or_default().insert(since, last);
     }
 
     /// Returns the last index of the contiguous range of stored entries that contains `index`, as
@@ -237,18 +282,23 @@ impl Inner {
     }
 }
 
-/// One core's connection to the store, which delays every operation.
-struct Way {
+/// One thread's connection to the store, which delays every operation.
+pub(crate) struct Way {
     object_store: SimObjectStore,
     waiting: Vec<(u64, u64, Task)>,
 }
 
 impl Way {
-    fn new(object_store: &SimObjectStore) -> Self {
+    pub(crate) fn new(object_store: &SimObjectStore) -> Self {
         Self {
             object_store: object_store.clone(),
             waiting: Vec::new(),
         }
+    }
+
+    /// Returns the simulated time of the next answer.
+    pub(crate) fn next_at(&self) -> Option<u64> {
+        self.waiting.iter().map(|(at, ..)| *at).min()
     }
 }
 
@@ -284,6 +334,16 @@ impl Drop for Way {
     }
 }
 
+/// Returns the settings of chores. `history` gives the size and compression of merged files.
+fn chores(history: History) -> Plan {
+    Plan {
+        grace: GRACE,
+        every: EVERY,
+        merge_bytes: history.file_bytes,
+        merge: Box::new(move |files| merge_segments(files, &history)),
+    }
+}
+
 struct OffloadWorker {
     object_store: SimObjectStore,
     scheduler: Scheduler<Way>,
@@ -307,14 +367,8 @@ impl SimStoreClient {
     /// of merged files.
     #[must_use]
     pub fn new(object_store: &SimObjectStore, history: History, seed: u64) -> Self {
-        let is_secret = object_store.0.borrow().keeper.is_some();
+        let (is_secret, plan) = (object_store.is_encrypted(), chores(history));
         let tier = Tier::new(Way::new(object_store), is_secret, BYTES_MAX);
-        let plan = Plan {
-            grace: GRACE,
-            every: EVERY,
-            merge_bytes: history.file_bytes,
-            merge: Box::new(move |files| merge_segments(files, &history)),
-        };
         Self(Rc::new(RefCell::new(OffloadWorker {
             object_store: object_store.clone(),
             scheduler: Scheduler::new(Offloads::new(tier, Policy::Keep), CACHE_BYTES, plan),
@@ -349,8 +403,7 @@ impl SimStoreClient {
             return None;
         }
         let now = worker.object_store.0.borrow().now;
-        let waiting = &worker.scheduler.offloads().tier().store().waiting;
-        let next = waiting.iter().map(|(at, ..)| *at).min();
+        let next = worker.scheduler.offloads().tier().store().next_at();
         Some(next.unwrap_or(u64::MAX).min(now + PATIENCE_NS))
     }
 }
@@ -390,9 +443,7 @@ impl StoreClient for SimStoreClient {
             };
             let receipt = result.ok().map(|receipt| {
                 let segment = receipt.segment;
-                let mut inner = worker.object_store.0.borrow_mut();
-                let told = inner.told.entry(group).or_default();
-                told.insert(receipt.since, segment.last);
+                (worker.object_store).confirm(group, receipt.since, segment.last);
                 Receipt::new(
                     receipt.since,
                     (segment.first, segment.last),

@@ -83,6 +83,8 @@ pub enum Mutant {
     Stored(cold::mutants::Mutant),
     /// A bug in the coordination of cross-group transactions.
     Chains(transaction::mutants::Mutant),
+    /// A bug in backup or restore.
+    Backup(backup::mutants::Mutant),
 }
 
 impl Planted {
@@ -165,6 +167,11 @@ impl Plan {
         self.asked.workload == Workload::Chains && self.seed >= crate::stack::FIRST_SEED
     }
 
+    /// Returns whether the clusters make backups, from which the operator restores them.
+    pub(crate) fn has_backup(&self) -> bool {
+        has_backup(self.seed, &self.asked)
+    }
+
     /// Returns the kind of state machine that the replicas use.
     #[must_use]
     pub fn model(&self) -> Model {
@@ -214,7 +221,7 @@ impl Plan {
         }
         let needs_store = asked.faults.iter().any(|kind| kind.is_of_store())
             && (asked.all_on || asked.faults.iter().all(|kind| kind.is_of_store()));
-        let (history, has_store) = history(seed, needs_store);
+        let (history, has_store) = history(seed, needs_store || has_backup(seed, &asked));
         let (snapshot_bytes, segment_bytes) = sizes(seed, history.is_some(), segment_mib << 20);
         Self {
             seed,
@@ -241,6 +248,10 @@ impl Plan {
             asked,
         }
     }
+}
+
+fn has_backup(seed: u64, asked: &Asked) -> bool {
+    asked.workload == Workload::Chains && seed >= crate::stack::FIRST_BACKUP_SEED
 }
 
 /// Chooses the bytes of log between two snapshots, and the size of a log segment. Both are small if

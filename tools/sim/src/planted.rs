@@ -36,6 +36,10 @@ pub(crate) fn plant(planted: &Planted) {
         }
         _ => None,
     });
+    backup::mutants::plant(match planted.mutant {
+        Some(Mutant::Backup(mutant)) => Some(mutant),
+        _ => None,
+    });
     cold::mutants::plant(match planted.mutant {
         Some(Mutant::Stored(mutant)) => Some(mutant),
         _ => None,

@@ -141,7 +141,7 @@ impl SealedJudges {
     }
 
     /// Checks that all segments in the manifests of a cluster's object store can be read, contain
-    /// the committed entries, and cover everything that receipts confirm.
+    /// the committed entries, and cover everything that receipts confirm and retention keeps.
     ///
     /// # Errors
     /// Returns the first violation.
@@ -173,7 +173,7 @@ impl SealedJudges {
                     sealed.stored().holding(*index).is_some()
                         || object_store.reach(group, *index).is_some()
                 };
-                let missing = (1..=applied)
+                let missing = (object_store.expired_upto(group) + 1..=applied)
                     .filter(is_told)
                     .find(|index| manifest.holding(*index).is_none());
                 if let Some(index) = missing {
@@ -210,7 +210,8 @@ pub fn within_reach(nodes: &[&Node], lastingly: bool) -> Result<(), Broken> {
             .map(|replica| replica.applied.0);
         let applied = applied.max().unwrap_or(0);
         let behind = if lastingly { applied } else { 0 };
-        let mut next = 1;
+        // A restored state replaces the first entry, which therefore never existed.
+        let mut next = 1 + u64::from(first.is_restored());
         while next <= applied {
             let ends = nodes
                 .iter()

@@ -12,19 +12,33 @@
 //! production code. The event loops and threads around them are replaced by `process` and
 //! `services`, and the TigerBeetle and peering connections by the message passing in `mail`. These
 //! worlds run the workload `chains` from seed [`FIRST_SEED`] on.
+//!
+//! From seed [`FIRST_BACKUP_SEED`] on, every cluster also makes a backup with the production
+//! uploader and moment maker. The operator then erases, restores and reconciles clusters
+//! (`disasters`), and `backup_judge` checks the stores.
 
+mod backup_judge;
 mod bank;
+mod caller;
+mod disasters;
 mod judge;
 mod mail;
+mod moments;
 mod operator;
 mod payer;
 mod process;
+mod reconciliation;
+mod restore;
 mod services;
+mod successor;
 mod wires;
 pub(crate) mod worlds;
 
 use crate::chance::Chance;
+use crate::object_store::NodeUploader;
+use crate::stack::backup_judge::Backups;
 use crate::stack::bank::Bank;
+use crate::stack::disasters::Disasters;
 use crate::stack::judge::Payments;
 use crate::stack::mail::{Letter, Mail};
 use crate::stack::operator::Operator;
@@ -35,9 +49,13 @@ use crate::world::World;
 
 /// From this seed on the workload `chains` runs on the production stack.
 pub const FIRST_SEED: u64 = 10_000_000;
+/// From this seed on the clusters of the production stack make backups.
+pub const FIRST_BACKUP_SEED: u64 = 20_000_000;
 
 const MILLISECOND: u64 = 1_000_000;
 const SECOND: u64 = 1_000 * MILLISECOND;
+/// The time that an uploader needs to wake up, or to take its next turn.
+const UPLOADER_TURN_NS: u64 = MILLISECOND / 10;
 
 /// A party that acts in the stack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,6 +65,10 @@ pub(crate) enum Actor {
     /// The paying client with this number.
     Payer(u32),
     Operator,
+    /// The uploader of the node with this number.
+    Uploader(u32),
+    /// The restores that the operator has begun.
+    Restores,
 }
 
 /// The part of a world that runs above the shards.
@@ -57,7 +79,9 @@ pub(crate) struct Stack {
     processes: Vec<Option<Process>>,
     payers: Vec<Payer>,
     operator: Operator,
+    disasters: Disasters,
     payments: Payments,
+    backups: Backups,
     chance: Chance,
 }
 
@@ -67,7 +91,7 @@ impl World {
         if !self.plan.has_stack() {
             return;
         }
-        let bank = Bank::new(&self.plan.asked.topology);
+        let bank = Bank::new(&self.plan.asked.topology, self.plan.has_backup());
         let mut chance = Chance::named(self.plan.seed, "stack");
         let payers = (0..self.clients.len()).map(|number| Payer::new(self, number));
         let payers: Vec<Payer> = payers.collect();
@@ -87,7 +111,9 @@ impl World {
         self.stack = Some(Box::new(Stack {
             operator: Operator::new(self, &bank, &mut chance),
             processes: self.nodes.iter().map(|_| None).collect(),
+            disasters: Disasters::default(),
             payments: Payments::default(),
+            backups: Backups::default(),
             bank,
             mail,
             payers,
@@ -125,6 +151,18 @@ impl World {
         self.schedule_stack();
     }
 
+    /// Schedules a turn of a node's uploader if a core has sent it something.
+    pub(crate) fn wake_uploader(&mut self, node: usize) {
+        let uploader = self.nodes[node].uploader.as_ref();
+        if uploader.is_some_and(NodeUploader::is_woken)
+            && let Some(stack) = &mut self.stack
+        {
+            let at = self.now + UPLOADER_TURN_NS;
+            stack.mail.wake_by(Actor::Uploader(node as u32), at);
+            self.schedule_stack();
+        }
+    }
+
     fn schedule_stack(&mut self) {
         while let Some((at, actor)) = self.stack.as_mut().and_then(|stack| stack.mail.take_wake()) {
             self.act_at(at, actor);
@@ -134,7 +172,8 @@ impl World {
 
 impl Stack {
     fn start_process(&mut self, world: &World, node: usize) {
-        let map = self.bank.map(self.operator.has_old_map(node));
+        let outdated = self.disasters.outdated_map(node);
+        let map = outdated.or_else(|| self.bank.map(self.operator.has_old_map(node)));
         self.processes[node] = Some(Process::new(world, node, map, self.chance.roll()));
         self.mail.wake(Actor::Process(node as u32), world.now);
     }
@@ -147,6 +186,27 @@ impl Stack {
                 self.run_process(world, node as usize);
                 Ok(())
             }
+            Actor::Uploader(node) => {
+                self.run_uploader(world, node as usize);
+                Ok(())
+            }
+            Actor::Restores => self.run_restores(world),
+        }
+    }
+
+    fn run_uploader(&mut self, world: &mut World, number: usize) {
+        let (node, now) = (&world.nodes[number], world.now);
+        let (has_answered, next) = match &node.uploader {
+            Some(_) if node.paused_until > now => (false, Some(node.paused_until)),
+            Some(uploader) => uploader.turn(&node.clock, now),
+            None => (false, None),
+        };
+        if let Some(at) = next {
+            let at = at.max(now + UPLOADER_TURN_NS);
+            self.mail.wake_by(Actor::Uploader(number as u32), at);
+        }
+        if has_answered {
+            world.nudge(number);
         }
     }
 

@@ -72,7 +72,10 @@ pub(crate) fn judge(world: &World, from: u64) -> Result<(), Broken> {
                 .count();
             if agreeing + ahead.iter().filter(alike).count() > ahead.len() {
                 let settled_at = world.rosters.done_at.max(world.actions.repaired_at);
-                let from = from.max(settled_at + SECOND);
+                // A restored cluster is new, and may have started after the faults.
+                let restored = group.values().next().filter(|_| nodes[0].is_restored());
+                let begun_at = restored.map_or(0, |first| first.seen_at + BEGUN_NS);
+                let from = from.max(settled_at + SECOND).max(begun_at);
                 entries(*scope, group, written, from..u64::MAX, median)?;
             }
         }

@@ -26,7 +26,6 @@ use crate::damage::{Disk, Rotting};
 use crate::faults::{Kind, Undo};
 use crate::history::History;
 use crate::judges::Judges;
-use crate::keeper::Keeper;
 use crate::network::{Machine, Network};
 use crate::node::{self, Ending, Node};
 use crate::object_store::SimObjectStore;
@@ -257,12 +256,8 @@ impl World {
         for (number, cluster) in topology.clusters.iter().enumerate() {
             let first = self.nodes.len();
             let members: Vec<Machine> = (first..first + cluster.sites.len()).collect();
-            let object_store = plan.has_store.then(|| {
-                let seed = plan.seed ^ (number as u64) << 40;
-                let repeats = plan.asked.planted.keys_repeat;
-                let keeper = plan.is_secret.then(|| Keeper::new(seed, repeats));
-                SimObjectStore::new(seed, (MILLISECOND, 60 * MILLISECOND), keeper)
-            });
+            let object_store =
+                (plan.has_store).then(|| SimObjectStore::of_cluster(&plan, number as u64));
             let election_ns = plan.election_ns.max(6 * topology.widest_ns(cluster));
             for (at, site) in cluster.sites.iter().enumerate() {
                 sites.push(*site);
@@ -302,6 +297,9 @@ impl World {
                     },
                     election_ns,
                     flags: actions::Flags::default(),
+                    cluster_number: node::cluster_id(number),
+                    is_erased: false,
+                    uploader: None,
                 });
             }
         }
@@ -510,6 +508,7 @@ impl World {
             wants.max(now + takes)
         };
         self.set_alarm(number, core);
+        self.wake_uploader(number);
         while let Some(scope) = self.judges.elected.pop() {
             self.logs_of(scope)?;
         }
@@ -529,7 +528,7 @@ impl World {
     // ---- Processes.
 
     pub(crate) fn start(&mut self, number: usize) -> Result<(), Broken> {
-        if self.nodes[number].is_up() {
+        if self.nodes[number].is_up() || self.nodes[number].is_erased {
             return Ok(());
         }
         self.incarnation += 1;

@@ -4,23 +4,40 @@ use std::collections::BTreeSet;
 
 use sim::campaign::Campaign;
 use sim::run;
-use sim::stack::FIRST_SEED;
+use sim::stack::{FIRST_BACKUP_SEED, FIRST_SEED};
 
 use crate::seeds::assert_unbroken;
 
 #[test]
 fn every_world_answers_truthfully_and_the_operator_takes_every_action() {
-    let campaign = Campaign::new(None).expect("the model needs no files");
-    let mut missing = BTreeSet::from([
+    let actions = [
         "cluster-restored",
         "cluster-founded-again",
         "map-changed",
         "region-cut",
         "decider-dead",
-    ]);
-    for seed in FIRST_SEED..FIRST_SEED + 200 {
-        // Each world runs twice. Further seeds run only until every action has been drawn.
-        if seed >= FIRST_SEED + 22 && missing.is_empty() {
+    ];
+    // Each world runs twice.
+    run_until_all_happened(FIRST_SEED, 22, &actions);
+}
+
+#[test]
+fn backups_restore_exactly_and_regions_agree_after_every_disaster() {
+    let actions = [
+        "trial-restore",
+        "restore-repeated",
+        "successor-started",
+        "reconciled",
+    ];
+    run_until_all_happened(FIRST_BACKUP_SEED, 5, &actions);
+}
+
+/// Runs this many seeds from `first` on, and further ones until every action has been drawn.
+fn run_until_all_happened(first: u64, seeds: u64, actions: &[&str]) {
+    let campaign = Campaign::new(None).expect("the model needs no files");
+    let mut missing = BTreeSet::from_iter(actions.iter().copied());
+    for seed in first..first + 200 {
+        if seed >= first + seeds && missing.is_empty() {
             break;
         }
         let outcome = run::run(seed, campaign.of(seed));

@@ -41,6 +41,7 @@ impl World {
             disks: source.disks.iter().map(copy).collect(),
             stores: source.stores.iter().map(|store| store.copy()).collect(),
             object_store: None,
+            uploader: None,
             cores: Vec::new(),
             is_full: false,
             ..*source

@@ -52,6 +52,8 @@ pub struct Watched {
     kept: Vec<u8>,
     /// True if every step of a read is slow, so that entries are applied between its slices.
     reads_slowly: bool,
+    /// True if the state of the ledger after each entry is recorded.
+    notes_books: bool,
 }
 
 impl Watched {
@@ -75,6 +77,7 @@ impl Watched {
             flaw,
             kept: Vec::new(),
             reads_slowly: false,
+            notes_books: false,
         }
     }
 
@@ -84,6 +87,7 @@ impl Watched {
     pub(crate) fn for_seed(mut self, seed: u64) -> Self {
         self.machine = Machine::for_seed(self.model, self.scope.group, seed);
         self.reads_slowly = seed >= SMALL_CHAPTERS;
+        self.notes_books = seed >= crate::stack::FIRST_BACKUP_SEED;
         self
     }
 
@@ -225,6 +229,9 @@ impl StateMachine for Watched {
             xxh3_64(reply),
             digest,
         );
+        if let Some(ledger) = self.machine.ledger().filter(|_| self.notes_books) {
+            self.chronicle.note_books(self.scope, command.index, ledger);
+        }
     }
 
     fn level(&self) -> u8 {

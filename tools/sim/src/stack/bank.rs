@@ -22,6 +22,11 @@ const OPEN_ACCOUNTS: u64 = 2;
 /// The number of the account that receives payments, and is occasionally emptied and closed for a
 /// second.
 pub(super) const CLOSED_ACCOUNT: u64 = ACCOUNTS - 1;
+/// In worlds with backups, each ledger also has a suspense account, and for each of up to three
+/// regions one account for the debts to it and one for its debts.
+const SUSPENSE: u64 = ACCOUNTS;
+pub(super) const OWED_TO: u64 = SUSPENSE + 1;
+pub(super) const OWED_BY: u64 = OWED_TO + 3;
 /// The spacing of the regions' ledger numbers. It is divisible by every number of groups used here,
 /// so a region's first ledger is in group 0.
 const LEDGERS_APART: u64 = 720_720;
@@ -33,6 +38,11 @@ pub(super) type Events = Vec<(Scope, Transfer)>;
 pub(super) struct Bank {
     /// For each cluster, its number of groups and whether it is a decision cluster.
     clusters: Vec<(u64, bool)>,
+    /// For each cluster, the numbers that it has had. The last is its present one.
+    numbers: Vec<Vec<u64>>,
+    /// True if payments between regions pass through settlement accounts, which a reconciliation
+    /// needs.
+    settles: bool,
     /// The map with all clusters; `None` if there is only one.
     map: Option<Arc<Regions>>,
     /// The map before the last region with ledgers and the decision clusters were added.
@@ -40,7 +50,7 @@ pub(super) struct Bank {
 }
 
 impl Bank {
-    pub(super) fn new(topology: &Topology) -> Self {
+    pub(super) fn new(topology: &Topology, settles: bool) -> Self {
         let decides = |site: usize| topology.sites[site].starts_with(DECIDER_SITE);
         let clusters = topology
             .clusters
@@ -48,6 +58,10 @@ impl Bank {
             .map(|one| (one.groups, decides(one.sites[0])));
         let mut bank = Self {
             clusters: clusters.collect(),
+            numbers: (0..topology.clusters.len())
+                .map(|at| vec![cluster_id(at)])
+                .collect(),
+            settles,
             map: None,
             old_map: None,
         };
@@ -58,34 +72,60 @@ impl Bank {
         bank
     }
 
+    /// Gives a cluster a new number in the map.
+    pub(super) fn add_successor(&mut self, topology: &Topology, cluster: usize, number: u64) {
+        self.numbers[cluster].push(number);
+        if self.map.is_some() {
+            self.map = Some(self.map_of(topology, self.clusters.len()));
+        }
+    }
+
     /// Returns the map of the first `count` clusters.
     fn map_of(&self, topology: &Topology, count: usize) -> Arc<Regions> {
         let mut text = "patience = '3s'\n".to_owned();
         for (cluster, &(groups, decides)) in self.clusters[..count].iter().enumerate() {
             let ports = (1..=topology.clusters[cluster].sites.len())
                 .map(|port| format!("r{cluster}:{port}"));
-            let (id, ports) = (cluster_id(cluster), Vec::from_iter(ports));
+            let (id, former) = self.numbers[cluster].split_last().expect("it has a number");
+            let ports = Vec::from_iter(ports);
             _ = writeln!(
                 text,
-                "[[region]]\nname = 'r{cluster}'\ncluster = {id}\ngroups = {groups}\npeering = {ports:?}"
+                "[[region]]\nname = 'r{cluster}'\ncluster = {id}\nsucceeds = {former:?}\ngroups = {groups}\npeering = {ports:?}"
             );
             if decides {
                 text += "decides = true\n";
                 continue;
             }
-            let open = (0..groups)
-                .flat_map(|group| (0..OPEN_ACCOUNTS).map(move |number| account_id(group, number)));
-            let open = Vec::from_iter(open.map(|id| id.to_string()));
-            let others = (0..count.min(self.keepers())).map(|other| format!("r{other} = {open:?}"));
             let first = ledger(Scope { cluster, group: 0 });
             let last = first + groups as u32 - 1;
-            _ = writeln!(
-                text,
-                "ledgers = ['{first}..{last}']\naccounts_of = {{ {} }}",
-                Vec::from_iter(others).join(", ")
-            );
+            _ = writeln!(text, "ledgers = ['{first}..{last}']");
+            text += &self.account_lines(cluster, count.min(self.keepers()));
         }
         Arc::new(Regions::parse(text.as_bytes()).expect("the map of a world is valid"))
+    }
+
+    /// Returns the lines of a map of this many regions that name the accounts of `cluster`.
+    fn account_lines(&self, cluster: usize, regions: usize) -> String {
+        let ids = |first: u64, count: u64| {
+            let groups = 0..self.clusters[cluster].0;
+            let ids = groups
+                .flat_map(|group| (first..first + count).map(move |at| account_id(group, at)));
+            format!("{:?}", Vec::from_iter(ids.map(|id| id.to_string())))
+        };
+        let table = |ids: &dyn Fn(u64) -> String| {
+            let others = (0..regions).filter(|other| !self.settles || *other != cluster);
+            let lists = others.map(|other| format!("r{other} = {}", ids(other as u64)));
+            format!("{{ {} }}", Vec::from_iter(lists).join(", "))
+        };
+        match self.settles {
+            true => format!(
+                "accounts_of = {}\nsettlement = {}\nsuspense = {}\n",
+                table(&|other| ids(OWED_BY + other, 1)),
+                table(&|other| ids(OWED_TO + other, 1)),
+                ids(SUSPENSE, 1)
+            ),
+            false => format!("accounts_of = {}\n", table(&|_| ids(0, OPEN_ACCOUNTS))),
+        }
     }
 
     pub(super) fn map(&self, is_old: bool) -> Option<Arc<Regions>> {
@@ -107,12 +147,15 @@ impl Bank {
             id: account_id(group, number).into(),
             ledger: ledger(Scope { cluster, group }).into(),
             code: 3.into(),
-            flags: (u16::from(number > 0) * AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS.0).into(),
+            flags: (u16::from((1..ACCOUNTS).contains(&number))
+                * AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS.0)
+                .into(),
             ..Account::default()
         };
         let groups = 0..self.clusters[cluster].0;
+        let count = if self.settles { OWED_BY + 3 } else { ACCOUNTS };
         groups
-            .flat_map(|group| (0..ACCOUNTS).map(move |number| account(group, number)))
+            .flat_map(|group| (0..count).map(move |number| account(group, number)))
             .collect()
     }
 
@@ -131,9 +174,12 @@ impl Bank {
                     } else {
                         home
                     };
-                    self.transfer(home, cluster, chance)
+                    match self.settles && cluster != home {
+                        true => self.settled_transfers(home, cluster, chance),
+                        false => vec![self.transfer(home, cluster, chance)],
+                    }
                 };
-                (0..length).map(transfer).collect()
+                (0..length).flat_map(transfer).collect()
             }
         };
         let last = events.len() - 1;
@@ -147,6 +193,16 @@ impl Bank {
     fn group_in(&self, cluster: usize, chance: &mut Chance) -> Scope {
         let group = chance.below(self.clusters[cluster].0);
         Scope { cluster, group }
+    }
+
+    /// Returns the two transfers by which a customer pays one in another region.
+    fn settled_transfers(&self, home: usize, other: usize, chance: &mut Chance) -> Events {
+        let (here, mut paid) = self.transfer(home, home, chance);
+        let (there, mut received) = self.transfer(other, other, chance);
+        paid.credit_account_id = account_id(here.group, OWED_TO + other as u64).into();
+        received.debit_account_id = account_id(there.group, OWED_BY + home as u64).into();
+        received.amount = paid.amount;
+        vec![(here, paid), (there, received)]
     }
 
     fn transfer(&self, home: usize, cluster: usize, chance: &mut Chance) -> (Scope, Transfer) {

@@ -9,7 +9,10 @@
 //!   was restored.
 //!
 //! A restore excuses only the payments that it has lost: in the restored region if that was a
-//! payee, and everywhere if the decision was lost.
+//! payee, and everywhere if the decision was lost. In worlds with backups, `restored` checks those
+//! payments too.
+
+mod restored;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -313,23 +316,21 @@ impl Stack {
     /// unanswered, if there is any.
     fn unrest(&self, world: &World, waited_ms: u64) -> Option<Broken> {
         // A restored region may have forgotten a payment of which its decision cluster never
-        // learned. Such an orphaned transaction may stay open.
+        // learned. Such an orphaned transaction may stay open, unless the regions are reconciled.
         let is_orphan = |open: &OpenTransaction| {
             let owner = address::owner(open.number.get());
-            self.payments
-                .restored
-                .iter()
-                .any(|cluster| cluster_id(*cluster) as u32 == owner)
+            let mut restored = self.payments.restored.iter();
+            !world.plan.has_backup() && restored.any(|cluster| cluster_id(*cluster) as u32 == owner)
         };
+        if !self.disasters.are_over() {
+            let text = format!("restores and reconciliations end: not within {waited_ms} ms");
+            return Some(Broken::Panicked(text));
+        }
         let mut has_orphans = false;
         for scope in world.scopes() {
-            let filter = OpenFilter {
-                before: u64::MAX.into(),
-                limit: u32::MAX.into(),
-                ..OpenFilter::default()
-            };
-            let open: Vec<OpenTransaction> =
-                world.read(scope, operation::GET_OPEN_TRANSACTIONS, filter.as_bytes());
+            let open = world
+                .newest_ledger(scope)
+                .map_or(Vec::new(), open_transactions);
             if !open.iter().all(is_orphan) {
                 return Some(Broken::NotConserved {
                     scope,
@@ -410,7 +411,11 @@ impl World {
             payment.judge(self, number)?;
         }
         stack.payments.judge_readers(self)?;
-        stack.judge_reports(self)
+        if !self.plan.has_backup() {
+            return stack.judge_reports(self);
+        }
+        stack.judge_settlement(self)?;
+        self.judge_last_moments()
     }
 
     /// Returns the number of answers that payers got, and of those that were refusals.
@@ -478,7 +483,7 @@ impl World {
         self.stack.as_ref().expect("the world has a stack")
     }
 
-    fn scopes(&self) -> impl Iterator<Item = Scope> {
+    pub(super) fn scopes(&self) -> impl Iterator<Item = Scope> {
         let clusters = self.plan.asked.topology.clusters.iter().enumerate();
         clusters
             .flat_map(|(cluster, one)| (0..one.groups).map(move |group| Scope { cluster, group }))
@@ -502,13 +507,25 @@ impl World {
     }
 
     fn read<T: FromBytes>(&self, scope: Scope, operation: u8, body: &[u8]) -> Vec<T> {
-        let mut reply = Vec::new();
-        if let Some(ledger) = self.newest_ledger(scope) {
-            ledger.query(operation, body, &mut reply);
-        }
-        let elements = reply.chunks_exact(size_of::<T>());
-        elements
-            .filter_map(|element| T::read_from_bytes(element).ok())
-            .collect()
+        let ledger = self.newest_ledger(scope);
+        ledger.map_or(Vec::new(), |ledger| read(ledger, operation, body))
     }
+}
+
+fn open_transactions(ledger: &Ledger) -> Vec<OpenTransaction> {
+    let filter = OpenFilter {
+        before: u64::MAX.into(),
+        limit: u32::MAX.into(),
+        ..OpenFilter::default()
+    };
+    read(ledger, operation::GET_OPEN_TRANSACTIONS, filter.as_bytes())
+}
+
+fn read<T: FromBytes>(ledger: &Ledger, operation: u8, body: &[u8]) -> Vec<T> {
+    let mut reply = Vec::new();
+    ledger.query(operation, body, &mut reply);
+    let elements = reply.chunks_exact(size_of::<T>());
+    elements
+        .filter_map(|element| T::read_from_bytes(element).ok())
+        .collect()
 }

@@ -20,8 +20,9 @@ pub(super) enum Letter {
     Closed(u64),
     /// A gateway's message for a payer.
     Said(Envelope, Message, Bytes),
-    /// A request for a peering port.
+    /// A request for the peering port of the cluster with the number `to`.
     Peering {
+        to: u32,
         start: u64,
         head: RequestHead,
         body: Bytes,
@@ -66,7 +67,7 @@ impl Mail {
         match actor {
             Actor::Process(node) => node as usize,
             Actor::Payer(payer) => self.nodes + payer as usize,
-            Actor::Operator => unreachable!("the operator gets no letters"),
+            _ => unreachable!("only gateways and payers get letters"),
         }
     }
 
@@ -92,6 +93,14 @@ impl Mail {
     pub(super) fn wake(&mut self, actor: Actor, at: u64) {
         if self.due.insert((at, actor)) {
             self.unscheduled.push((at, actor));
+        }
+    }
+
+    /// Schedules a turn of an actor, unless it has one by then. That turn must schedule the next.
+    pub(super) fn wake_by(&mut self, actor: Actor, at: u64) {
+        let mut earlier = self.due.iter().take_while(|(due_at, _)| *due_at <= at);
+        if !earlier.any(|(_, other)| *other == actor) {
+            self.wake(actor, at);
         }
     }
 

@@ -9,6 +9,8 @@
 //! | `map-changed` | One node restarts with a map that adds a region and the decision clusters. |
 //! | `region-cut` | A cluster and its clients are cut off for some seconds. |
 //! | `decider-dead` | In a world without faults, the first decision cluster is never reachable. |
+//!
+//! In worlds with backups, the actions of `disasters` take the place of the first four.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,6 +36,9 @@ pub(super) enum Action {
     FoundAgain,
     ChangeMap,
     CutRegion,
+    /// Erases a cluster, and restores it from its backup.
+    Erase,
+    TrialRestore,
 }
 
 /// The disks of a cluster's nodes at one moment.
@@ -54,7 +59,7 @@ pub(super) struct Operator {
     backups: BTreeMap<usize, Backup>,
     /// The clusters whose nodes have not all recovered from a restore. Their disks suffer no
     /// damage.
-    restoring: BTreeSet<usize>,
+    pub(super) restoring: BTreeSet<usize>,
     dead_decider: Option<usize>,
     /// True if payers start no new payments.
     pub(super) is_closing: bool,
@@ -75,7 +80,11 @@ impl Operator {
             let fits = clusters > 1 || matches!(action, Action::Restore | Action::FoundAgain);
             chance.permille(400) && fits && !asked.faults.is_empty()
         };
-        let drawn: Vec<Action> = all.into_iter().filter(is_on).collect();
+        let mut drawn: Vec<Action> = all.into_iter().filter(is_on).collect();
+        if world.plan.has_backup() {
+            drawn.retain(|action| *action == Action::CutRegion);
+            drawn.extend([Action::Erase, Action::TrialRestore]);
+        }
         let actions = worlds::focus(&asked.planted).map_or(drawn, |(_, actions)| actions.to_vec());
         let outdated = world.nodes.iter().filter(|node| node.cluster + 1 < keepers);
         let outdated = outdated.filter(|_| actions.contains(&Action::ChangeMap));
@@ -106,6 +115,10 @@ impl Stack {
         for cluster in Vec::from_iter(recovered) {
             world.scattered.remove(&cluster);
         }
+        if world.plan.has_backup() {
+            self.judge_backups(world)?;
+            self.recover(world)?;
+        }
         if world.is_calm {
             for node in std::mem::take(&mut self.operator.outdated) {
                 self.start_process(world, node);
@@ -127,6 +140,8 @@ impl Stack {
             Action::Restore => self.restore(world, cluster),
             Action::FoundAgain if self.chance.permille(400) => self.found_again(world, cluster),
             Action::FoundAgain => {}
+            Action::Erase => self.erase(world, cluster)?,
+            Action::TrialRestore => self.begin_trial(world, cluster)?,
             Action::ChangeMap => self.change_map(world),
             Action::CutRegion => world.cut_off(
                 cluster,
@@ -215,7 +230,7 @@ impl Stack {
 }
 
 impl World {
-    fn note_action(&mut self, node: usize, name: &'static str) {
+    pub(super) fn note_action(&mut self, node: usize, name: &'static str) {
         self.trace
             .note(self.now, Who::Node(node), What::Fault(name, 0));
         *self.faults.entry(name).or_default() += 1;
@@ -247,7 +262,7 @@ impl World {
     }
 
     /// Stops all nodes of a cluster, which start again one by one, and returns them.
-    fn stop_cluster(&mut self, cluster: usize, name: &'static str) -> Vec<usize> {
+    pub(super) fn stop_cluster(&mut self, cluster: usize, name: &'static str) -> Vec<usize> {
         let nodes = self.nodes_of(cluster)[0].members.clone();
         self.note_action(nodes[0], name);
         for node in &nodes {
@@ -258,7 +273,7 @@ impl World {
 
     /// Makes the checkers forget what a cluster did after this time, and the damage to its former
     /// disks.
-    fn forget_since(&mut self, cluster: usize, nodes: &[usize], since: u64) {
+    pub(super) fn forget_since(&mut self, cluster: usize, nodes: &[usize], since: u64) {
         self.chronicle.forget_since(cluster, since);
         self.cancel_repair(cluster);
         self.judges.forget_cluster(cluster, nodes);

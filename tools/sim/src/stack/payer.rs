@@ -16,7 +16,6 @@ use net::tigerbeetle::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS, REGISTER, R
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::chance::Chance;
-use crate::node::cluster_id;
 use crate::stack::mail::{Letter, Mail};
 use crate::stack::{Actor, MILLISECOND, Stack};
 use crate::trace::{What, Who};
@@ -88,6 +87,13 @@ impl Payer {
         (self.session, self.sent) = (0, None);
     }
 
+    /// Leaves a cluster that no longer knows the session. It may have been formatted again or restored,
+    /// so the accounts are recreated.
+    pub(super) fn start_over(&mut self, now: u64, mail: &mut Mail) {
+        self.hang_up(now, mail);
+        self.has_accounts = false;
+    }
+
     fn begin(&mut self, operation: u8, body: Vec<u8>) {
         self.requests += 1;
         if operation == REGISTER {
@@ -110,7 +116,8 @@ impl Payer {
 
     /// Sends the current request to a gateway, and sometimes also to a second one. The first
     /// attempt mostly goes to the leader's gateway.
-    fn send(&mut self, is_first: bool, now: u64, mail: &mut Mail) {
+    fn send(&mut self, is_first: bool, world: &World, mail: &mut Mail) {
+        let (now, cluster) = (world.now, world.cluster_number(self.cluster));
         let (request, body) = self.sent.clone().expect("it has a request");
         let leader = self.gateways[self.view as usize % self.gateways.len()];
         for copy in 0..1 + u8::from(self.chance.permille(300)) {
@@ -121,7 +128,7 @@ impl Payer {
                 self.chance.pick(&self.gateways)
             };
             let envelope = Envelope {
-                cluster: cluster_id(self.cluster).into(),
+                cluster: cluster.into(),
                 // A gateway on a node that does not lead serves a request at once only if the
                 // request's view differs from its own.
                 view: self.view + u32::from(self.chance.permille(600)),
@@ -157,7 +164,7 @@ impl Stack {
             return Ok(());
         }
         let payer = &mut self.payers[number];
-        payer.send(is_first, now, &mut self.mail);
+        payer.send(is_first, world, &mut self.mail);
         self.mail.wake(actor, payer.next_at);
         Ok(())
     }
@@ -246,9 +253,7 @@ impl Stack {
         let mut pause_ns = 0;
         match (message, &payer.sent) {
             (Message::Eviction(eviction), _) if eviction.client == payer.client => {
-                payer.hang_up(world.now, &mut self.mail);
-                // The cluster may have been formatted again, so the accounts are recreated.
-                payer.has_accounts = false;
+                payer.start_over(world.now, &mut self.mail);
             }
             (Message::Reply(reply), Some((sent, _))) if reply.request_checksum == sent.checksum => {
                 (payer.sent, payer.view) = (None, view);

@@ -13,9 +13,10 @@ use raft::ids::Time;
 use transaction::regions::Regions;
 
 use crate::clock::WALL_START_NS;
-use crate::node::cluster_id;
 use crate::stack::Actor;
 use crate::stack::mail::{Letter, Mail};
+use crate::stack::moments::Moments;
+use crate::stack::reconciliation::Reconciliation;
 use crate::stack::services::{Services, Target};
 use crate::stack::wires::Wires;
 use crate::transport;
@@ -35,6 +36,9 @@ pub(super) struct Process {
     coordinator: Coordinator,
     effects: Vec<Effect>,
     services: Services,
+    moments: Option<Moments>,
+    /// The reconciliation that the operator runs on this node's machine.
+    pub(super) reconciliation: Option<Reconciliation>,
     sweep_at: u64,
 }
 
@@ -45,17 +49,15 @@ impl Process {
             id,
             address: transport::address(*machine, 0),
         });
-        let cluster = cluster_id(node.cluster);
+        let cluster = node.cluster_number;
         let layout = Layout::new(cluster, addresses.collect(), world.plan.cores, node.groups);
         let mut coordinator = Coordinator::new(layout, node.id.0 as usize - 1, Arc::default());
         let mut ports = Vec::new();
         if let Some(map) = &map {
             coordinator = coordinator.in_region(map);
-            for other in map.all.iter().filter(|other| other.cluster != cluster) {
-                let nodes = world
-                    .nodes
-                    .iter()
-                    .filter(|node| cluster_id(node.cluster) == other.cluster);
+            let regions = map.all.iter().enumerate();
+            for (at, other) in regions.filter(|(at, _)| *at != node.cluster) {
+                let nodes = world.nodes_of(at).into_iter();
                 ports.extend(nodes.map(|node| (other.cluster as u32, node.number)));
             }
         }
@@ -64,10 +66,12 @@ impl Process {
             start,
             members: node.members.len(),
             ports,
-            wires: Wires::new(world, number),
+            wires: Wires::towards(world, number, node),
             coordinator,
             effects: Vec::new(),
             services: Services::new(world, number, map),
+            moments: world.plan.has_backup().then(Moments::default),
+            reconciliation: None,
             sweep_at: 0,
         }
     }
@@ -89,7 +93,7 @@ impl Process {
             self.coordinator.upstream_lost(place, core, now);
         }
         for (from, letter) in mail.take(self.actor(), now.0) {
-            self.read(world, from, letter);
+            self.read(world, mail, from, letter);
         }
         self.coordinator.tick(true, now, &mut self.effects);
         if now.0 >= self.sweep_at {
@@ -101,6 +105,13 @@ impl Process {
         self.carry_out(now, mail);
         let due = self.coordinator.next_due().map_or(u64::MAX, |due| due.0);
         mail.wake(self.actor(), due.clamp(now.0 + 1, self.sweep_at));
+        if let Some(moments) = &mut self.moments {
+            let due = moments.turn(world, &world.nodes[self.node]);
+            mail.wake_by(self.actor(), due.clamp(now.0 + 1, self.sweep_at));
+        }
+        if let Some(reconciliation) = &mut self.reconciliation {
+            reconciliation.turn(now.0);
+        }
     }
 
     fn answer(&mut self, from: u32, head: &ReplyHead, body: Bytes, now: Time) {
@@ -112,7 +123,7 @@ impl Process {
         }
     }
 
-    fn read(&mut self, world: &World, from: Actor, letter: Letter) {
+    fn read(&mut self, world: &World, mail: &mut Mail, from: Actor, letter: Letter) {
         let now = Time(world.now);
         let (Actor::Process(sender) | Actor::Payer(sender)) = from else {
             unreachable!("the operator writes no letters");
@@ -122,20 +133,32 @@ impl Process {
             turn,
             origin: sender + 1,
         };
-        let region = || cluster_id(world.nodes[sender as usize].cluster) as u32;
+        let cluster = world.nodes[self.node].cluster_number;
         match letter {
+            // The handshake refuses whoever has the number of the cluster's predecessor.
+            Letter::Request(_, envelope, ..) if envelope.cluster != u128::from(cluster) => {}
+            Letter::Peering {
+                to, start, head, ..
+            } if to != cluster as u32 => {
+                let refusal = Letter::Refused { start, id: head.id };
+                mail.send(now.0, self.actor(), from, refusal);
+            }
             Letter::Request(turn, envelope, request, body) => {
                 let effects = &mut self.effects;
                 self.coordinator
                     .request(connection(turn), envelope, request, body, now, effects);
             }
             Letter::Closed(turn) => self.coordinator.gone(connection(turn)),
-            Letter::Peering { start, head, body } => {
+            Letter::Peering {
+                start, head, body, ..
+            } => {
+                let region = world.nodes[sender as usize].cluster;
                 self.services
-                    .serve(region(), (from, start), head, &body, now.0);
+                    .serve(region, (from, start), head, &body, now.0);
             }
             Letter::Answer { start, head, body } if start == self.start => {
-                self.answer(region(), &head, body, now);
+                let port = self.ports.iter().find(|port| port.1 == sender as usize);
+                self.answer(port.expect("it was asked").0, &head, body, now);
             }
             Letter::Refused { start, id } if start == self.start => {
                 self.coordinator.unreachable(id, now)
@@ -154,7 +177,7 @@ impl Process {
                     body,
                     ..
                 } => match place.checked_sub(self.members) {
-                    Some(port) => self.ask_port(self.ports[port].1, head, body, now.0, mail),
+                    Some(port) => self.ask_port(self.ports[port], head, body, now.0, mail),
                     None if self.wires.ask((place, core), head, body, now.0) => {}
                     None => self.coordinator.unreachable(head.id, now),
                 },
@@ -176,8 +199,8 @@ impl Process {
                 Target::Core(core) => drop(self.wires.ask(core, head, body, now.0)),
                 Target::Port { cluster, tries } => {
                     let ports = self.ports.iter().filter(|(known, _)| *known == cluster);
-                    if let Some((_, node)) = ports.cycle().nth(tries) {
-                        self.ask_port(*node, head, body, now.0, mail);
+                    if let Some(port) = ports.cycle().nth(tries) {
+                        self.ask_port(*port, head, body, now.0, mail);
                     }
                 }
             }
@@ -187,13 +210,25 @@ impl Process {
         }
     }
 
-    fn ask_port(&self, node: usize, head: RequestHead, body: Bytes, now: u64, mail: &mut Mail) {
+    fn ask_port(
+        &self,
+        (to, node): (u32, usize),
+        head: RequestHead,
+        body: Bytes,
+        now: u64,
+        mail: &mut Mail,
+    ) {
         let start = self.start;
         mail.send(
             now,
             self.actor(),
             Actor::Process(node as u32),
-            Letter::Peering { start, head, body },
+            Letter::Peering {
+                to,
+                start,
+                head,
+                body,
+            },
         );
     }
 }

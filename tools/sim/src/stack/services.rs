@@ -20,7 +20,6 @@ use transaction::{Ask, address, decisions};
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::node::cluster_id;
 use crate::stack::mail::Letter;
 use crate::stack::wires::Core;
 use crate::stack::{Actor, MILLISECOND, SECOND};
@@ -101,7 +100,7 @@ pub(super) struct Services {
 impl Services {
     pub(super) fn new(world: &World, node: usize, map: Option<Arc<Regions>>) -> Self {
         let node = &world.nodes[node];
-        let cluster = cluster_id(node.cluster);
+        let cluster = node.cluster_number;
         let own = map.as_ref().and_then(|map| map.of_cluster(cluster as u32));
         Self {
             cluster,
@@ -185,10 +184,11 @@ impl Services {
         }
     }
 
-    /// Handles a request that has arrived at the peering port from the cluster `from`.
+    /// Handles a request that has arrived at the peering port from the region with the index `from`.
+    /// A certificate names a region, whichever number its cluster has.
     pub(super) fn serve(
         &mut self,
-        from: u32,
+        from: usize,
         asker: (Actor, u64),
         head: RequestHead,
         body: &[u8],
@@ -198,7 +198,7 @@ impl Services {
             return;
         };
         // The port closes the connection of a region that its map lacks.
-        let (Some(from), Some(own)) = (map.of_cluster(from), map.of_cluster(self.cluster as u32))
+        let (Some(from), Some(own)) = (map.all.get(from), map.of_cluster(self.cluster as u32))
         else {
             return;
         };
@@ -396,10 +396,10 @@ impl Services {
         let rank = placement::ranks_of(group, self.members).position(|ranked| ranked == self.place);
         let head_start = rank.unwrap_or(0) as u64 * PATIENCE_NS / 2;
         let (resolver, list) = Resolver::begin_at(group, time.saturating_sub(head_start), home, 0);
-        self.begin(
-            Work::Resolve(group, Box::new(resolver.asking_gates())),
-            vec![list],
-            now,
-        );
+        let mut resolver = resolver.asking_gates();
+        if let Some(map) = &self.map {
+            resolver = resolver.with_map(map);
+        }
+        self.begin(Work::Resolve(group, Box::new(resolver)), vec![list], now);
     }
 }

@@ -1,4 +1,4 @@
-//! The streams from a node's gateway and services to the cores of its cluster.
+//! The streams from a node's gateway and services to the cores of a cluster.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,7 +10,7 @@ use net::session::Session;
 
 use crate::client::Wire;
 use crate::network::{Machine, Network, Place};
-use crate::node::cluster_id;
+use crate::node::Node;
 use crate::stack::SECOND;
 use crate::transport;
 use crate::world::World;
@@ -40,13 +40,14 @@ pub(super) struct Wires {
 }
 
 impl Wires {
-    pub(super) fn new(world: &World, node: usize) -> Self {
+    /// Prepares streams from the machine of `node` to the cluster of `member`.
+    pub(super) fn towards(world: &World, node: usize, member: &Node) -> Self {
         Self {
             network: world.network.clone(),
             place: world.services_place(node),
             machine: node,
-            cluster: cluster_id(world.nodes[node].cluster),
-            members: world.nodes[node].members.clone(),
+            cluster: member.cluster_number,
+            members: member.members.clone(),
             pool: Pool::new(64 * Session::POOL_BYTES),
             upstreams: BTreeMap::new(),
         }

@@ -4,7 +4,7 @@ use crate::faults::Kind;
 use crate::machine::Workload;
 use crate::plan::{Asked, Planted};
 use crate::stack::operator::Action;
-use crate::stack::{MILLISECOND, SECOND};
+use crate::stack::{FIRST_BACKUP_SEED, MILLISECOND, SECOND};
 use crate::topology::{Cluster, SITE_ROUND_TRIP_NS, Topology};
 
 /// The prefix of the site names of decision clusters.
@@ -23,6 +23,10 @@ pub(super) enum Faults {
     Moving,
     /// Frequent short crashes, partitions, pauses and disk replacements.
     Storm,
+    /// Wrong clocks, and leadership transfers that put them in charge.
+    Clocks,
+    /// All faults of the object store, with crashes and leaders that are deposed unawares.
+    Store,
 }
 
 /// The number of regions with ledgers, of groups in each and of decision clusters, and the faults.
@@ -42,7 +46,26 @@ const WORLDS: [World; 11] = [
     (2, 1, 2, Faults::None),
 ];
 
-/// Returns all worlds. A seed uses the one at its remainder modulo their number.
+const BACKUP_WORLDS: [World; 11] = [
+    (1, 3, 0, Faults::Drawn),
+    (2, 1, 0, Faults::Drawn),
+    (1, 4, 0, Faults::Storm),
+    (2, 1, 1, Faults::Mild),
+    (1, 3, 0, Faults::Clocks),
+    (2, 2, 0, Faults::Storm),
+    (1, 2, 0, Faults::Store),
+    (3, 1, 0, Faults::Mild),
+    (2, 2, 1, Faults::Drawn),
+    (1, 2, 0, Faults::Moving),
+    (2, 2, 0, Faults::Mild),
+];
+
+/// Returns the worlds with backups, among which a seed chooses as among [`all`].
+pub(crate) fn with_backups() -> Vec<Asked> {
+    BACKUP_WORLDS.into_iter().map(world).collect()
+}
+
+/// Returns all worlds without backups. A seed uses the one at its remainder modulo their number.
 pub(crate) fn all() -> Vec<Asked> {
     WORLDS.into_iter().map(world).collect()
 }
@@ -50,7 +73,12 @@ pub(crate) fn all() -> Vec<Asked> {
 /// Returns the world in which the exam runs a seed, chosen so that the planted bug is likely to
 /// show.
 pub(crate) fn of_exam(seed: u64, planted: Planted) -> Asked {
-    let drawn = WORLDS[(seed % WORLDS.len() as u64) as usize];
+    let worlds = if seed < FIRST_BACKUP_SEED {
+        WORLDS
+    } else {
+        BACKUP_WORLDS
+    };
+    let drawn = worlds[(seed % worlds.len() as u64) as usize];
     Asked {
         planted,
         ..world(focus(&planted).map_or(drawn, |(world, _)| world))
@@ -60,10 +88,11 @@ pub(crate) fn of_exam(seed: u64, planted: Planted) -> Asked {
 /// Returns the world and the operator actions that expose a planted bug.
 #[cfg(feature = "mutants")]
 pub(super) fn focus(planted: &Planted) -> Option<(World, &'static [Action])> {
+    use backup::mutants::Mutant as K;
     use ledger::mutants::Mutant as B;
     use transaction::mutants::Mutant as X;
 
-    use crate::plan::Mutant::{Books, Chains, Turn};
+    use crate::plan::Mutant::{Backup, Books, Chains, Turn};
     Some(match planted.mutant? {
         Chains(X::NumberFromCounter) => ((2, 1, 0, Faults::Mild), &[Action::FoundAgain]),
         Books(B::ImportedFlagCompared) => ((1, 2, 0, Faults::None), &[]),
@@ -77,6 +106,13 @@ pub(super) fn focus(planted: &Planted) -> Option<(World, &'static [Action])> {
         Chains(X::SilentDeciderKept) => ((2, 1, 2, Faults::None), &[]),
         Chains(X::HolderNotAwaited) => ((1, 2, 0, Faults::None), &[]),
         Turn(shard::mutants::Mutant::AnyReplicaRefuses) => ((1, 3, 0, Faults::Storm), &[]),
+        Backup(K::IdleGroupUnconfirmed) => ((1, 4, 0, Faults::Storm), &[]),
+        Backup(K::CutByEntryClock) => ((1, 3, 0, Faults::Clocks), &[Action::TrialRestore]),
+        Backup(_) => ((1, 2, 0, Faults::Mild), &[]),
+        Chains(X::SuccessorDecides) => ((2, 1, 0, Faults::Mild), &[Action::Erase]),
+        Chains(X::VoidsBeforeAllAnswered) => {
+            ((2, 1, 0, Faults::Mild), &[Action::Erase, Action::CutRegion])
+        }
         _ => return None,
     })
 }
@@ -113,10 +149,15 @@ fn world((regions, groups, deciders, faults): World) -> Asked {
                 Kind::Transfer,
                 Kind::EmptyDisk,
             ],
+            Faults::Clocks => vec![Kind::ClockStep, Kind::Strobe, Kind::Transfer],
+            Faults::Store => {
+                let of_store = Kind::ALL.iter().copied().filter(|kind| kind.is_of_store());
+                of_store.chain([Kind::Crash, Kind::Mute]).collect()
+            }
         },
         cores: None,
         rate: Some(20),
-        all_on: is_storm,
+        all_on: is_storm || matches!(faults, Faults::Clocks | Faults::Store),
         is_storm,
         is_restless: false,
         workload: Workload::Chains,

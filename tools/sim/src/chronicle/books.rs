@@ -1,0 +1,85 @@
+//! The state of a ledger after each of its entries, against which restores are checked.
+
+use std::collections::BTreeMap;
+
+use ledger::audit::Audit;
+use ledger::instruction::operation::CLOSE_TIME;
+use ledger::ledger::Ledger;
+use raft::ids::Index;
+use raft::state_machine::{Command, StateMachine};
+use shard::sessions::Sessions;
+
+use super::Chronicle;
+use crate::verdict::Scope;
+
+/// A ledger after one entry.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Books {
+    pub(crate) audit: Audit,
+    /// True if the entry added an account or a transfer, or used up an id.
+    pub(crate) has_changed: bool,
+    /// The simulated time at which the first replica applied the entry.
+    pub(crate) seen_at: u64,
+}
+
+impl Books {
+    /// Returns the last timestamp that the ledger has assigned.
+    pub(crate) const fn time(&self) -> u64 {
+        self.audit.timestamp.get()
+    }
+}
+
+impl Chronicle {
+    /// Calls `look` with the state of a group's ledger after each entry, by the entry's index.
+    pub(crate) fn books<T>(
+        &self,
+        scope: Scope,
+        look: impl FnOnce(&BTreeMap<u64, Books>) -> T,
+    ) -> T {
+        look(
+            self.0
+                .borrow()
+                .books
+                .get(&scope)
+                .unwrap_or(&BTreeMap::new()),
+        )
+    }
+
+    /// Records a ledger that has just applied this entry, unless another replica was earlier.
+    pub(super) fn note_books(&self, scope: Scope, index: Index, ledger: &Ledger) {
+        let inner = &mut *self.0.borrow_mut();
+        let all = inner.books.entry(scope).or_default();
+        let before = all.last_key_value();
+        if before.is_some_and(|(last, _)| *last >= index.0) {
+            return;
+        }
+        let audit = ledger.audit();
+        let rows = |it: &Audit| it.accounts.get() + it.transfers.get() + it.ids_spent.get();
+        let books = Books {
+            audit,
+            has_changed: rows(&audit) > before.map_or(0, |(_, books)| rows(&books.audit)),
+            seen_at: inner.now,
+        };
+        all.insert(index.0, books);
+    }
+
+    /// Begins a group's log anew with the entry by which a restore has closed `time`.
+    pub(crate) fn begin_restored(
+        &self,
+        scope: Scope,
+        index: Index,
+        time: u64,
+        machine: &Sessions<Ledger>,
+    ) {
+        let command = Command {
+            index,
+            time,
+            operation: CLOSE_TIME,
+            payload: &time.to_le_bytes(),
+        };
+        self.0.borrow_mut().books.remove(&scope);
+        let entry = (0, machine.level(), command);
+        self.note((scope, usize::MAX), entry, 0, machine.digest());
+        self.note_books(scope, index, machine.inner());
+    }
+}

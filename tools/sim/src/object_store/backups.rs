@@ -1,0 +1,65 @@
+//! The facts about a store's backup that the checkers need, taken from the store itself and not
+//! from the catalog.
+
+use backup::name::{self, StateName};
+use cold::offload::Policy;
+use shard::clock::Clock;
+
+use super::{SECOND, SimObjectStore};
+use crate::clock::{NodeClock, WALL_START_NS};
+
+impl SimObjectStore {
+    /// Prepares the store for a backup with this retention. Its clock then shows the Unix time.
+    pub(crate) fn for_backup(self, policy: Policy) -> Self {
+        let mut inner = self.0.borrow_mut();
+        (inner.policy, inner.epoch) = (policy, WALL_START_NS);
+        inner.store.has_locks = matches!(policy, Policy::Lock(_));
+        drop(inner);
+        self
+    }
+
+    pub(crate) fn policy(&self) -> Policy {
+        self.0.borrow().policy
+    }
+
+    /// Begins a turn of a thread that may apply retention. Returns its monotonic and its Unix time.
+    pub(crate) fn begin_turn(&self, clock: &NodeClock, now: u64) -> (u64, u64) {
+        self.set_now(now);
+        let (clock, mut inner) = (clock.at(now), self.0.borrow_mut());
+        inner.wall_max = inner.wall_max.max(clock.wall());
+        (clock.now().0, clock.wall())
+    }
+
+    /// Returns the oldest time that is within the kept period by every clock that has applied
+    /// retention.
+    pub(crate) fn kept_from(&self) -> u64 {
+        match self.policy() {
+            Policy::Keep => 0,
+            Policy::Expire(seconds) | Policy::Lock(seconds) => {
+                self.0.borrow().wall_max.saturating_sub(seconds * SECOND)
+            }
+        }
+    }
+
+    /// Returns the index up to which a group's log may have expired.
+    pub(crate) fn expired_upto(&self, group: u64) -> u64 {
+        let (kept_from, inner) = (self.kept_from(), self.0.borrow());
+        let names = inner.store.objects().map(|(name, _)| name);
+        let states = names.filter_map(|name| StateName::parse(group, name));
+        let bases = states.filter(|state| state.time <= kept_from);
+        bases.map(|state| state.index).max().unwrap_or(0)
+    }
+
+    /// Returns the times of the moments that the store has, newest first.
+    pub(crate) fn moments(&self) -> Vec<u64> {
+        let inner = self.0.borrow();
+        let names = inner.store.objects().map(|(name, _)| name);
+        let names = names.filter(|name| name.starts_with(name::MOMENTS));
+        names.filter_map(name::time_of_moment).collect()
+    }
+
+    /// Returns the number of requests that faults have spoiled.
+    pub(crate) fn faults_injected(&self) -> u64 {
+        self.0.borrow().store.faults_injected
+    }
+}

@@ -1,0 +1,272 @@
+//! Checks the backups against the applied log.
+//!
+//! - Every moment can be restored as soon as it is stored, and for as long as retention keeps its
+//!   time. So can every time that the catalog has listed.
+//! - A restored group is the group as it was after one of its entries. No entry up to that one began
+//!   after the restored time, and every later change ended after that time. The only exception is a
+//!   change of an idle group that a slow clock has dated back into a moment that was already made.
+//! - A payment within the cluster is absent, or whole once the resolvers have ended it.
+//! - A restore only reads the store.
+//! - After the faults, a moment comes to include every change.
+//!
+//! The checks use the ledgers' own timestamps, and not the rule by which a restore cuts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+
+use backup::catalog::{self, Period};
+use backup::moment::StoredMoment;
+use ledger::ledger::Ledger;
+use shard::sessions::Sessions;
+
+use crate::chance::Chance;
+use crate::chronicle::Books;
+use crate::stack::restore::{Restored, Restorer, empty_stores};
+use crate::stack::{MILLISECOND, SECOND, Stack};
+use crate::verdict::{Broken, Scope};
+use crate::world::World;
+
+/// The most by which the timestamps of one entry lie apart.
+const ENTRY_NS: u64 = MILLISECOND / 10;
+/// The mean number of the operator's intervals between two audits of a store.
+const AUDIT_ONE_IN: u64 = 25;
+/// The time after the payers' last answer within which a moment must have every change. A request to
+/// the store may back off for half of it.
+const RESUMED_NS: u64 = 60 * SECOND;
+
+const KEPT: &str = "kept times can be restored";
+const EXACT: &str = "a restore is exact";
+
+/// Returns the violation of a promise about a cluster's backup.
+pub(super) fn broken(promise: &str, cluster: usize, how: impl Display) -> Broken {
+    Broken::Panicked(format!("{promise}: cluster {cluster}: {how}"))
+}
+
+/// The periods that each cluster's store has promised, each as its first and its last time. They are
+/// the moments, and the periods that the catalog has listed.
+#[derive(Default)]
+pub(super) struct Backups(BTreeMap<usize, BTreeSet<(u64, u64)>>);
+
+impl Backups {
+    /// Forgets a cluster's periods, because its successor has a new store.
+    pub(super) fn forget(&mut self, cluster: usize) {
+        self.0.remove(&cluster);
+    }
+}
+
+impl Stack {
+    /// Checks the moments that are new, and sometimes audits a store.
+    pub(super) fn judge_backups(&mut self, world: &World) -> Result<(), Broken> {
+        for cluster in 0..world.plan.asked.topology.clusters.len() {
+            let store = world.backup_of(cluster);
+            let (known, moments) = (self.backups.0.entry(cluster).or_default(), store.moments());
+            let Some(&newest) = moments.first() else {
+                match known.is_empty() {
+                    true => continue,
+                    false => return Err(broken(KEPT, cluster, "all moments are gone")),
+                }
+            };
+            let kept_from = store.kept_from().min(newest);
+            for time in moments {
+                if known.insert((time, time)) && time >= kept_from {
+                    world.judge_moment(cluster, time)?;
+                }
+            }
+            if self.chance.below(AUDIT_ONE_IN) == 0 {
+                self.audit(world, cluster)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the catalog lists every promised time that has not expired. Restores the oldest of
+    /// them, and a random time that it lists.
+    fn audit(&mut self, world: &World, cluster: usize) -> Result<(), Broken> {
+        let (store, periods) = (world.backup_of(cluster), world.periods(cluster)?);
+        let promised = self.backups.0.entry(cluster).or_default();
+        promised.extend(periods.iter().map(|period| (period.first, period.last)));
+        let mut oldest = promised.iter().map(|(_, last)| *last).max().unwrap_or(0);
+        let kept_from = store.kept_from().min(oldest);
+        for &(first, last) in promised.iter().filter(|(_, last)| *last >= kept_from) {
+            let first = first.max(kept_from);
+            if !(periods.iter()).any(|period| period.first <= first && last <= period.last) {
+                let how = format!("the catalog lists {periods:?}, and not {first}..={last}");
+                return Err(broken(KEPT, cluster, how));
+            }
+            oldest = oldest.min(first);
+        }
+        let restorer = Restorer::new(world, cluster);
+        let listed = world.time_within(&periods, cluster, &mut self.chance);
+        for time in [oldest, listed] {
+            let stores = empty_stores(self.chance.pick(&[1, 2, 3]));
+            let restore = store.inspect(async |it| restorer.restore(it, Some(time), stores).await);
+            let restored = restore.map_err(|error| broken(KEPT, cluster, error))?;
+            self.judge_restore(world, cluster, &restored)?;
+        }
+        Ok(())
+    }
+
+    /// Checks a restored node, and returns the ledgers of its groups.
+    pub(super) fn judge_restore(
+        &self,
+        world: &World,
+        cluster: usize,
+        restored: &Restored,
+    ) -> Result<Vec<Sessions<Ledger>>, Broken> {
+        if world.backup_of(cluster).has_reader_written() {
+            return Err(broken("a restore only reads", cluster, "it has written"));
+        }
+        let (route, cuts) = (&restored.route, restored.groups.iter().map(|it| it.cut));
+        world.judge_cuts(cluster, &route.moment, route.time, cuts)?;
+        let ledgers = Restorer::new(world, cluster).load(restored);
+        let ledgers = ledgers.map_err(|error| broken(EXACT, cluster, error))?;
+        for ((group, part), ledger) in (0..).zip(&restored.groups).zip(&ledgers) {
+            let then = world.chronicle.books(Scope { cluster, group }, |all| {
+                all.range(..=part.cut).next_back().map(|(_, it)| it.audit)
+            });
+            // Closing the time can let pending transfers expire, which changes no posted sum.
+            let is = ledger.inner().audit();
+            let is_same = then.map_or(is.accounts == 0, |then| {
+                part.digest_at_cut == then.digest.get()
+                    && (is.accounts, is.debits_posted) == (then.accounts, then.debits_posted)
+            });
+            if !is_same || !is.conserves() {
+                let how = format!("group {group} is not as it was after entry {}", part.cut);
+                return Err(broken(EXACT, cluster, how));
+            }
+        }
+        self.payments.judge_chains(cluster, &ledgers)?;
+        Ok(ledgers)
+    }
+}
+
+impl World {
+    fn periods(&self, cluster: usize) -> Result<Vec<Period>, Broken> {
+        let (store, lost) = (self.backup_of(cluster), BTreeSet::new());
+        match store.inspect(async |store| catalog::periods(store, &lost).await) {
+            Ok(periods) if periods.is_empty() => Err(broken(KEPT, cluster, "none is listed")),
+            periods => periods.map_err(|error| broken(KEPT, cluster, error)),
+        }
+    }
+
+    /// Returns a random time that the catalog of a cluster's store lists.
+    pub(super) fn listed_time(&self, cluster: usize, chance: &mut Chance) -> Result<u64, Broken> {
+        Ok(self.time_within(&self.periods(cluster)?, cluster, chance))
+    }
+
+    /// Returns a time within one of these periods. It is near an entry, because wrong clocks can make
+    /// a period consist mostly of times at which nothing happened.
+    fn time_within(&self, periods: &[Period], cluster: usize, chance: &mut Chance) -> u64 {
+        let Period { first, last, .. } = chance.pick(periods);
+        let group = chance.below(self.nodes_of(cluster)[0].groups);
+        let mut times = vec![first, last];
+        self.chronicle.books(Scope { cluster, group }, |all| {
+            let all = all.values().map(Books::time);
+            times.extend(all.filter(|time| (first..last).contains(time)));
+        });
+        let apart = chance.magnitude(1, 100 * MILLISECOND) - 1;
+        let near = chance.pick(&times);
+        chance
+            .pick(&[near - apart, near + apart])
+            .clamp(first, last)
+    }
+
+    /// Checks that the store has the objects of a moment, and that its marks leave no change out.
+    fn judge_moment(&self, cluster: usize, time: u64) -> Result<(), Broken> {
+        let store = self.backup_of(cluster);
+        let route = store.inspect(async |store| catalog::route(store, Some(time)).await);
+        let moment = route.map_err(|error| broken(KEPT, cluster, error))?.moment;
+        let cuts = (0..).zip(moment.marks()).map(|(group, mark)| {
+            self.chronicle.books(Scope { cluster, group }, |all| {
+                let mut marked = all.range(..=mark.index);
+                let last = marked.rfind(|(_, books)| books.time() <= time);
+                last.map_or(0, |(index, _)| *index)
+            })
+        });
+        self.judge_cuts(cluster, &moment, time, cuts)
+    }
+
+    /// Checks that the entries up to each group's cut are its history up to `time`.
+    fn judge_cuts(
+        &self,
+        cluster: usize,
+        moment: &StoredMoment,
+        time: u64,
+        cuts: impl Iterator<Item = u64>,
+    ) -> Result<(), Broken> {
+        let made_at = self.made_at(cluster, moment);
+        for (group, cut) in (0..).zip(cuts) {
+            let is_wrong = |(index, books): &(&u64, &Books)| match **index <= cut {
+                true => books.has_changed && books.time() > time + ENTRY_NS,
+                false => books.has_changed && books.time() <= time && books.seen_at < made_at,
+            };
+            let wrong = self.chronicle.books(Scope { cluster, group }, |all| {
+                let wrong = all.iter().find(is_wrong);
+                wrong.map(|(index, books)| (*index, books.time()))
+            });
+            if let Some((index, own)) = wrong {
+                let how = format!(
+                    "the time {time} ends after entry {cut} of group {group}, whose entry {index} has the time {own}"
+                );
+                return Err(broken(EXACT, cluster, how));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the simulated time by which a moment's marks were applied, and a group had reached the
+    /// moment's time. The maker has read the idle groups after that.
+    fn made_at(&self, cluster: usize, moment: &StoredMoment) -> u64 {
+        let (mut marked_at, mut reached_at) = (0, u64::MAX);
+        for (group, mark) in (0..).zip(moment.marks()) {
+            self.chronicle.books(Scope { cluster, group }, |all| {
+                marked_at = marked_at.max(all.get(&mark.index).map_or(u64::MAX, |it| it.seen_at));
+                let reached = all.values().find(|books| books.time() >= moment.time());
+                reached_at = reached_at.min(reached.map_or(u64::MAX, |books| books.seen_at));
+            });
+        }
+        marked_at.max(reached_at)
+    }
+
+    /// Waits until every store has a moment with all changes so far, and audits the stores.
+    pub(super) fn judge_last_moments(&mut self) -> Result<(), Broken> {
+        let last_change = |scope| {
+            let last = self.chronicle.books(scope, |all| {
+                let last = all.iter().rfind(|(_, books)| books.has_changed);
+                last.map_or((0, 0), |(index, books)| (*index, books.time()))
+            });
+            (scope, last)
+        };
+        let until = self.now + RESUMED_NS;
+        for (scope, (index, time)) in Vec::from_iter(self.scopes().map(last_change)) {
+            while !self.has_moment_after(scope, index, time) {
+                if self.now > until {
+                    let how = format!("none has entry {index} of group {}", scope.group);
+                    return Err(broken("moments resume", scope.cluster, how));
+                }
+                self.run_until(self.now + 200 * MILLISECOND)?;
+            }
+        }
+        let mut stack = self.stack.take().expect("the world has a stack");
+        let mut clusters = 0..self.plan.asked.topology.clusters.len();
+        let judged = (stack.judge_backups(self))
+            .and_then(|()| clusters.try_for_each(|cluster| stack.audit(self, cluster)));
+        self.stack = Some(stack);
+        judged
+    }
+
+    /// Returns whether the newest moment includes a group's entry with this index and time.
+    fn has_moment_after(&self, scope: Scope, index: u64, time: u64) -> bool {
+        let store = self.backup_of(scope.cluster);
+        let newest = store.moments().first().copied();
+        newest
+            .filter(|newest| *newest >= time)
+            .is_some_and(|newest| {
+                let moment = store.inspect(async |store| StoredMoment::get(store, newest).await);
+                let mark = moment
+                    .ok()
+                    .and_then(|it| it.marks().nth(scope.group as usize));
+                mark.is_some_and(|mark| mark.index >= index)
+            })
+    }
+}

@@ -1,0 +1,109 @@
+//! A client of one cluster's groups, through which the moment maker and a reconciliation send their
+//! requests. It stands in for `engine::Client`.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use net::placement;
+use net::request::{Consistency, RequestHead, Status};
+use transaction::{Ask, address};
+
+use crate::stack::wires::Wires;
+use crate::stack::{MILLISECOND, SECOND};
+use crate::world::World;
+
+/// The time after which a request is repeated at another node.
+const ATTEMPT_NS: u64 = 700 * MILLISECOND;
+/// The time after which a request is given up, as in production.
+const PATIENCE_NS: u64 = 5 * SECOND;
+
+struct Call {
+    ask: Ask,
+    again_at: u64,
+    until: u64,
+}
+
+pub(super) struct Caller {
+    wires: Wires,
+    members: usize,
+    cores: u16,
+    /// The node that is asked next, by group.
+    leaders: BTreeMap<u64, usize>,
+    calls: BTreeMap<u64, Call>,
+}
+
+impl Caller {
+    /// Creates a client of `cluster` on the machine of `node`.
+    pub(super) fn new(world: &World, node: usize, cluster: usize) -> Self {
+        let member = world.nodes_of(cluster)[0];
+        Self {
+            wires: Wires::towards(world, node, member),
+            members: member.members.len(),
+            cores: world.plan.cores,
+            leaders: BTreeMap::new(),
+            calls: BTreeMap::new(),
+        }
+    }
+
+    /// Sends a request under a token that no other request has.
+    pub(super) fn ask(&mut self, token: u64, ask: Ask, now: u64) {
+        let (again_at, until) = (now, now + PATIENCE_NS);
+        let call = Call {
+            ask,
+            again_at,
+            until,
+        };
+        self.calls.insert(token, call);
+        self.send(token, now);
+    }
+
+    /// Returns the requests that have ended, each with its answer unless it was given up.
+    pub(super) fn drive(&mut self, now: u64) -> Vec<(u64, Option<Bytes>)> {
+        let mut ended = Vec::new();
+        for (head, body) in self.wires.drive(now).0 {
+            let Some(call) = self.calls.get_mut(&head.id) else {
+                continue;
+            };
+            let hint = (head.leader as usize).checked_sub(1);
+            match hint.filter(|_| head.status == Status::NotLeader) {
+                _ if head.status == Status::Ok => {
+                    self.calls.remove(&head.id);
+                    ended.push((head.id, Some(body)));
+                }
+                Some(leader) if self.leaders.insert(head.group, leader) != Some(leader) => {
+                    self.send(head.id, now);
+                }
+                _ => call.again_at = call.again_at.min(now + 50 * MILLISECOND),
+            }
+        }
+        let given_up = self.calls.extract_if(.., |_, call| call.until <= now);
+        ended.extend(given_up.map(|(token, _)| (token, None)));
+        let late = self.calls.iter().filter(|(_, call)| call.again_at <= now);
+        let late = late.map(|(token, call)| (*token, address::group(call.ask.group)));
+        let (late, before) = (Vec::from_iter(late), self.leaders.clone());
+        for (token, group) in late {
+            let next = (before.get(&group).unwrap_or(&0) + 1) % self.members;
+            self.leaders.insert(group, next);
+            self.send(token, now);
+        }
+        ended
+    }
+
+    fn send(&mut self, id: u64, now: u64) {
+        let call = self.calls.get_mut(&id).expect("the call has not ended");
+        call.again_at = now + ATTEMPT_NS;
+        let group = address::group(call.ask.group);
+        let head = RequestHead {
+            id,
+            group,
+            operation: call.ask.operation,
+            consistency: Consistency::Linearizable,
+            ..RequestHead::default()
+        };
+        let leader = self.leaders.get(&group).copied().unwrap_or(0);
+        let core = (leader, placement::core_of(group, self.cores));
+        if !(self.wires).ask(core, head, Bytes::copy_from_slice(&call.ask.body), now) {
+            call.again_at = now + 1;
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! Checks the payments in restored ledgers, and the books of all regions after a reconciliation.
+//!
+//! - A restore halves no payment within one cluster.
+//! - A payment between regions is whole or absent everywhere, or the last reconciliation lists it as
+//!   partial. It is partial only if a part was lost, and never because a part was voided.
+//! - Every two regions record the same debts with each other, and none reports a loss any more.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ledger::instruction::operation;
+use ledger::ledger::Ledger;
+use ledger::partners::PartnerPayment;
+use ledger::payment::PaymentPart;
+use ledger::transaction::{OpenTransaction, State, reservation_id};
+use ledger::transfer::Transfer;
+use shard::sessions::Sessions;
+use transaction::address;
+use transaction::reconcile::{Case, Outcome};
+
+use super::{Payment, Payments, open_transactions};
+use crate::federation::account_id;
+use crate::stack::Stack;
+use crate::stack::backup_judge::broken;
+use crate::stack::bank::{Bank, OWED_BY, OWED_TO};
+use crate::verdict::{Broken, Scope};
+use crate::world::World;
+
+const SETTLED: &str = "regions agree after a reconciliation";
+
+/// Returns the transaction of each transfer that is reserved in a ledger, by the transfer's id.
+fn reserved(ledger: &Ledger) -> BTreeMap<u128, OpenTransaction> {
+    let transfers = open_transactions(ledger).into_iter().flat_map(|open| {
+        let ids = (0..).map(move |event| reservation_id(open.number.get(), event));
+        let reservations = ids.map_while(|id| ledger.transfer(id));
+        reservations.map(move |reservation| (reservation.pending_id.get(), open))
+    });
+    transfers.collect()
+}
+
+impl Payment {
+    fn is_within(&self, cluster: usize) -> bool {
+        (self.events.iter()).all(|(scope, _)| scope.cluster == cluster)
+    }
+
+    fn halved(&self, number: usize, there: usize) -> Broken {
+        Broken::HalfAChain {
+            scope: self.events[0].0,
+            chain: number as u128,
+            there: there as u64,
+            length: self.events.len() as u64,
+        }
+    }
+}
+
+impl Payments {
+    /// Checks that a payment of which a restored cluster has posted a part will become whole: the
+    /// other parts are posted, or they are reserved and their decider has posted.
+    pub(in crate::stack) fn judge_chains(
+        &self,
+        cluster: usize,
+        ledgers: &[Sessions<Ledger>],
+    ) -> Result<(), Broken> {
+        let reserved = Vec::from_iter(ledgers.iter().map(|one| reserved(one.inner())));
+        let all = self.all.iter().enumerate();
+        for (number, payment) in all.filter(|(_, payment)| payment.is_within(cluster)) {
+            let (posted, others): (Vec<&(Scope, Transfer)>, Vec<_>) =
+                payment.events.iter().partition(|one| has(ledgers, one));
+            let is_decided = |(scope, event): &(Scope, Transfer)| {
+                let open = reserved[scope.group as usize].get(&event.id.get());
+                let decider = open.map(|open| address::group(open.first_group.get()));
+                posted.iter().any(|(scope, _)| Some(scope.group) == decider)
+            };
+            if !posted.is_empty() && !others.into_iter().all(is_decided) {
+                return Err(payment.halved(number, posted.len()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Records that a cluster continues with these ledgers from its backup.
+    pub(in crate::stack) fn restored_to(
+        &mut self,
+        world: &World,
+        cluster: usize,
+        ledgers: &[Sessions<Ledger>],
+        bank: &Bank,
+    ) {
+        let exists = |one: &(Scope, Transfer)| match one.0.cluster == cluster {
+            true => has(ledgers, one),
+            false => world.has_transfer(one),
+        };
+        let is_complete = |number: &usize| self.all[*number].events.iter().all(exists);
+        let complete: BTreeSet<usize> = (0..self.all.len()).filter(is_complete).collect();
+        self.went_back(cluster, bank.keeps_ledgers(cluster), &complete);
+    }
+}
+
+fn has(ledgers: &[Sessions<Ledger>], (scope, event): &(Scope, Transfer)) -> bool {
+    let ledger = ledgers[scope.group as usize].inner();
+    ledger.transfer(event.id.get()).is_some()
+}
+
+impl Stack {
+    /// Checks the books of a world with backups, when all restores and payments have ended.
+    pub(super) fn judge_settlement(&self, world: &World) -> Result<(), Broken> {
+        let report = self.disasters.report.clone().unwrap_or_default();
+        if !report.is_settled() {
+            return Err(broken(SETTLED, 0, format!("it is not settled: {report:?}")));
+        }
+        let is_partial = |case: &&Case| case.outcome == Outcome::Partial;
+        let partial = Vec::from_iter(report.cases.iter().filter(is_partial));
+        let legs = partial.iter().flat_map(|case| &case.legs);
+        let listed = BTreeSet::from_iter(legs.map(|leg| leg.transfer.id.get()));
+        for (number, payment) in self.payments.all.iter().enumerate() {
+            let events = payment.events.iter();
+            let there = events.clone().filter(|one| world.has_transfer(one)).count();
+            let named = events.filter(|(_, event)| listed.contains(&event.id.get()));
+            let is_halved = (1..payment.events.len()).contains(&there);
+            match (is_halved, named.count()) {
+                (false, 0) => {}
+                (false, _) => return Err(payment.broken(number, "it is wrongly listed as partial")),
+                (true, named) if named == there && !payment.is_within(payment.home) => {}
+                (true, _) => return Err(payment.halved(number, there)),
+            }
+        }
+        for scope in world.scopes() {
+            for case in &partial {
+                let number = case.number.to_le_bytes();
+                let parts: Vec<PaymentPart> =
+                    world.read(scope, operation::LOOKUP_PAYMENTS, &number);
+                // A tombstone has no timestamp, because its part was never reserved.
+                if (parts.iter()).any(|part| part.is(State::Void) && part.timestamp != 0) {
+                    let how = format!("it has voided {:x}, which another had posted", case.number);
+                    return Err(broken(SETTLED, scope.cluster, how));
+                }
+            }
+            let payments: Vec<PartnerPayment> =
+                world.read(scope, operation::GET_PARTNER_PAYMENTS, &[]);
+            if payments.iter().any(PartnerPayment::is_missing) {
+                return Err(broken(SETTLED, scope.cluster, "it reports a lost payment"));
+            }
+        }
+        self.judge_debts(world)
+    }
+
+    fn judge_debts(&self, world: &World) -> Result<(), Broken> {
+        let balance = |cluster: usize, number: u64| {
+            let scopes = world.scopes().filter(|scope| scope.cluster == cluster);
+            let accounts = scopes.filter_map(|scope| {
+                (world.newest_ledger(scope)?).account(account_id(scope.group, number))
+            });
+            let balances = accounts
+                .map(|one| one.credits_posted.get() as i128 - one.debits_posted.get() as i128);
+            balances.sum::<i128>()
+        };
+        for debtor in 0..self.bank.keepers() {
+            for creditor in 0..self.bank.keepers() {
+                let owed = balance(debtor, OWED_TO + creditor as u64);
+                let claimed = -balance(creditor, OWED_BY + debtor as u64);
+                if owed != claimed {
+                    let how =
+                        format!("it owes {owed} to cluster {creditor}, which claims {claimed}");
+                    return Err(broken(SETTLED, debtor, how));
+                }
+            }
+        }
+        Ok(())
+    }
+}

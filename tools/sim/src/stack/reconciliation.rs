@@ -1,0 +1,61 @@
+//! One run of the production [`Reconciler`] on a node's machine, as a client of all clusters.
+
+use transaction::address;
+use transaction::reconcile::{Interrupted, Options, Reconciler, Report, Step};
+use transaction::regions::Regions;
+
+use crate::clock::WALL_START_NS;
+use crate::stack::caller::Caller;
+use crate::world::World;
+
+pub(super) struct Reconciliation {
+    reconciler: Reconciler,
+    /// A client of each cluster of the map, with that cluster's number.
+    callers: Vec<(u32, Caller)>,
+    /// The answers of the current round, the token of its first request, and the number of its
+    /// requests that have not ended.
+    answers: Vec<Option<Vec<u8>>>,
+    first_token: u64,
+    open: usize,
+    /// The result, once the run has ended.
+    pub(super) result: Option<Result<Report, Interrupted>>,
+}
+
+impl Reconciliation {
+    pub(super) fn new(world: &World, node: usize, map: &Regions) -> Self {
+        let clusters = map.all.iter().enumerate();
+        let callers = clusters.map(|(at, one)| (one.cluster as u32, Caller::new(world, node, at)));
+        Self {
+            reconciler: Reconciler::new(map, Options::new(WALL_START_NS + world.now)),
+            callers: callers.collect(),
+            answers: Vec::new(),
+            first_token: 1,
+            open: 0,
+            result: None,
+        }
+    }
+
+    /// Collects answers, and sends the next round of requests when the last has ended.
+    pub(super) fn turn(&mut self, now: u64) {
+        for (_, caller) in &mut self.callers {
+            for (token, answer) in caller.drive(now) {
+                self.answers[(token - self.first_token) as usize] = answer.map(Vec::from);
+                self.open -= 1;
+            }
+        }
+        while self.open == 0 && self.result.is_none() {
+            self.first_token += self.answers.len() as u64;
+            let asks = match self.reconciler.step(std::mem::take(&mut self.answers)) {
+                Step::Ask(asks) => asks,
+                Step::Done(result) => return self.result = Some(result),
+            };
+            (self.answers, self.open) = (vec![None; asks.len()], asks.len());
+            for (token, ask) in (self.first_token..).zip(asks) {
+                let mut callers = self.callers.iter_mut();
+                let found = callers.find(|(cluster, _)| *cluster == address::cluster(ask.group));
+                let (_, caller) = found.expect("only the map's clusters are asked");
+                caller.ask(token, ask, now);
+            }
+        }
+    }
+}
