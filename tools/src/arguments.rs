@@ -281,10 +281,13 @@ mod tests {
     use super::*;
 
     fn read(line: &str) -> Reading {
-        Cli::read(
-            line.split_whitespace()
-                .map(|word| OsString::from(word.trim_matches('\''))),
-        )
+        // Every second piece stands between double quotes, and is one word.
+        let words = line
+            .split('"')
+            .enumerate()
+            .flat_map(|(at, piece)| piece.split(move |letter| at % 2 == 0 && letter == ' '));
+        let words = words.filter(|word| !word.is_empty());
+        Cli::read(words.map(|word| OsString::from(word.trim_matches('\''))))
     }
 
     #[test]

@@ -52,7 +52,7 @@ fn an_empty_store_gets_a_whole_backup_and_then_takes_nothing_from_another_histor
     until("the log is truncated", || {
         let nth = batches.next().expect("endless");
         create_transfers(&mut first, &large_transfers(1 + nth * 8_000, 8_000));
-        nth > 10
+        nth > 20
             && status(address)["counters"]["entries_released"]
                 .as_u64()
                 .expect("a counter")
@@ -65,7 +65,7 @@ fn an_empty_store_gets_a_whole_backup_and_then_takes_nothing_from_another_histor
         try_status(address).unwrap_or_default()["beside"]["backup"]["newest_ns"].is_u64()
     });
     drop(node);
-    assert!(!files(&new.join("v2/0000000000000000/chapters")).is_empty());
+    assert!(!files(&new.join("v2/0000000000000000/states")).is_empty());
     let cold = format!("file://{}", new.display());
     let verified = output_of(&mut quorate(&[
         "cold", "verify", "--replay", "--cold", &cold,

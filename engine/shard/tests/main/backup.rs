@@ -37,7 +37,7 @@ fn mark(world: &mut World, asks_for_snapshot: bool) -> u64 {
     let payload = vec![1; asks_for_snapshot.into()];
     let id = world.ask(leader, 0, MARK, &payload, false);
     world.run_until(SECOND, "an answer", |world| world.reply(id).is_some());
-    let (head, _) = world.reply(id).unwrap();
+    let (head, _) = world.reply(id).expect("it was answered");
     assert_eq!(head.status, Status::Ok);
     head.index
 }

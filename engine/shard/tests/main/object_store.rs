@@ -196,10 +196,10 @@ impl Inner {
         let newest = self.files.range((group, 0)..=(group, u64::MAX)).next_back();
         if let Some(((_, first), (last, bytes))) = newest {
             let entry = SegmentReader::open(bytes)
-                .unwrap()
+                .expect("a segment")
                 .entry(*last)
-                .unwrap()
-                .unwrap();
+                .expect("a readable entry")
+                .expect("the segment has it");
             let fingerprint = Fingerprint::of(entry.term, &entry.head, entry.payload_crc);
             (log.last, log.entry) = (*last, Some((*last, fingerprint)));
             log.receipt = Some(self.receipt(group, *first));
@@ -321,7 +321,7 @@ impl StoreClient for VaultClient {
             Order::Piece(_, bytes) => {
                 self.is_reading = false;
                 if let Some((manifest, read)) = &mut self.state {
-                    let (name, id) = manifest.files().nth(*read).unwrap();
+                    let (name, id) = manifest.files().nth(*read).expect("it is there");
                     assert_eq!(bytes.map(|bytes| FileId::of(&bytes)), Some(id), "{name}");
                     *read += 1;
                 }
