@@ -18,6 +18,8 @@ pub(crate) struct Books {
     pub(crate) audit: Audit,
     /// True if the entry added an account or a transfer, or used up an id.
     pub(crate) has_changed: bool,
+    /// True if the entry added an account or posted an amount, for which it took a timestamp.
+    has_booked: bool,
     /// The simulated time at which the first replica applied the entry.
     pub(crate) seen_at: u64,
 }
@@ -26,6 +28,12 @@ impl Books {
     /// Returns the last timestamp that the ledger has assigned.
     pub(crate) const fn time(&self) -> u64 {
         self.audit.timestamp.get()
+    }
+
+    /// Returns whether the entry has certainly begun at or before `time`. An entry that takes no
+    /// timestamp, such as a tombstone, leaves the ledger's clock one nanosecond before its start.
+    pub(crate) fn has_begun_by(&self, time: u64) -> bool {
+        self.time() + u64::from(!self.has_booked) <= time
     }
 }
 
@@ -55,9 +63,11 @@ impl Chronicle {
         }
         let audit = ledger.audit();
         let rows = |it: &Audit| it.accounts.get() + it.transfers.get() + it.ids_spent.get();
+        let sums = |it: &Audit| (it.accounts, it.debits_posted);
         let books = Books {
             audit,
             has_changed: rows(&audit) > before.map_or(0, |(_, books)| rows(&books.audit)),
+            has_booked: before.is_some_and(|(_, books)| sums(&books.audit) != sums(&audit)),
             seen_at: inner.now,
         };
         all.insert(index.0, books);

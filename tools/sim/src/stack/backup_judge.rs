@@ -198,7 +198,7 @@ impl World {
         for (group, cut) in (0..).zip(cuts) {
             let is_wrong = |(index, books): &(&u64, &Books)| match **index <= cut {
                 true => books.has_changed && books.time() > time + ENTRY_NS,
-                false => books.has_changed && books.time() <= time && books.seen_at < made_at,
+                false => books.has_changed && books.has_begun_by(time) && books.seen_at < made_at,
             };
             let wrong = self.chronicle.books(Scope { cluster, group }, |all| {
                 let wrong = all.iter().find(is_wrong);

@@ -42,6 +42,8 @@ impl World {
         let nodes = self.nodes_of(cluster)[0].members.clone();
         let object_store = SimObjectStore::of_cluster(&self.plan, number);
         self.forget_since(cluster, &nodes, 0);
+        // The chronicle's time advances only with the turns of nodes, and there may have been none.
+        self.chronicle.is_now(self.now);
         for (group, ledger) in (0..).zip(ledgers) {
             let (scope, time) = (Scope { cluster, group }, restored[0].route.time);
             (self.chronicle).begin_restored(scope, FIRST_ENTRY.index, time, ledger);

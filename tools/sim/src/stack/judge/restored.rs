@@ -3,6 +3,8 @@
 //! - A restore halves no payment within one cluster.
 //! - A payment between regions is whole or absent everywhere, or the last reconciliation lists it as
 //!   partial. It is partial only if a part was lost, and never because a part was voided.
+//! - No part of a posted payment is voided, unless the decider has lost its own transfers. A second
+//!   restore can then bring back a reservation, which follows the tombstone in the decider.
 //! - Every two regions record the same debts with each other, and none reports a loss any more.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -123,17 +125,10 @@ impl Stack {
                 (true, _) => return Err(payment.halved(number, there)),
             }
         }
+        for case in partial {
+            self.judge_voids(world, case.number)?;
+        }
         for scope in world.scopes() {
-            for case in &partial {
-                let number = case.number.to_le_bytes();
-                let parts: Vec<PaymentPart> =
-                    world.read(scope, operation::LOOKUP_PAYMENTS, &number);
-                // A tombstone has no timestamp, because its part was never reserved.
-                if (parts.iter()).any(|part| part.is(State::Void) && part.timestamp != 0) {
-                    let how = format!("it has voided {:x}, which another had posted", case.number);
-                    return Err(broken(SETTLED, scope.cluster, how));
-                }
-            }
             let payments: Vec<PartnerPayment> =
                 world.read(scope, operation::GET_PARTNER_PAYMENTS, &[]);
             if payments.iter().any(PartnerPayment::is_missing) {
@@ -141,6 +136,31 @@ impl Stack {
             }
         }
         self.judge_debts(world)
+    }
+
+    /// Checks the voided parts of a transaction that some group has posted.
+    fn judge_voids(&self, world: &World, number: u128) -> Result<(), Broken> {
+        let voids = world.scopes().filter_map(|scope| {
+            let parts: Vec<PaymentPart> =
+                world.read(scope, operation::LOOKUP_PAYMENTS, &number.to_le_bytes());
+            Some((scope, *parts.iter().find(|part| part.is(State::Void))?))
+        });
+        // A tombstone has no timestamp, because its part was never reserved.
+        let (tombstones, voided): (Vec<_>, Vec<_>) =
+            voids.partition(|(_, part)| part.timestamp == 0);
+        let map = self.bank.map(false);
+        for (scope, part) in voided {
+            let decider = (map.as_ref()).and_then(|map| map.current_address(part.decider.get()));
+            let is_decider_lost = tombstones.iter().any(|(at, _)| {
+                let address = address::of(world.cluster_number(at.cluster), at.group);
+                self.bank.keeps_ledgers(at.cluster) && Some(address) == decider
+            });
+            if !is_decider_lost || !self.payments.restored.contains(&scope.cluster) {
+                let how = format!("it has voided {number:x}, which another had posted");
+                return Err(broken(SETTLED, scope.cluster, how));
+            }
+        }
+        Ok(())
     }
 
     fn judge_debts(&self, world: &World) -> Result<(), Broken> {
