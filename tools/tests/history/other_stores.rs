@@ -19,6 +19,7 @@ fn start(dir: &Path, store: &Path) -> Nodes {
         ["--cold-every", "200ms"],
         ["--snapshot-after", "4MiB"],
         ["--log-keep", "4MiB"],
+        ["--transfer-memory", "1MiB"],
     ];
     Nodes::start(&[dir.display().to_string()], "threads", &flags.concat())
 }
@@ -48,15 +49,19 @@ fn an_empty_store_gets_a_whole_backup_and_then_takes_nothing_from_another_histor
     let node = start(&dir, &old);
     let mut first = client(&layout, 1);
     create_accounts(&mut first);
+    let mut pay =
+        |nth: u128| create_transfers(&mut first, &large_transfers(1 + nth * 8_000, 8_000));
+    // At most two chapters' worth of transfers wait in memory, so these force a chapter to disk.
     let mut batches = 0..;
-    until("the log is truncated", || {
-        let nth = batches.next().expect("endless");
-        create_transfers(&mut first, &large_transfers(1 + nth * 8_000, 8_000));
-        nth > 20
-            && status(address)["counters"]["entries_released"]
-                .as_u64()
-                .expect("a counter")
-                > 0
+    for nth in batches.by_ref().take(18) {
+        pay(nth);
+    }
+    let applied = status(address)["groups"][0]["applied"].as_u64();
+    let applied = applied.expect("an index");
+    until("a snapshot with that chapter replaces the log", || {
+        pay(batches.next().expect("endless"));
+        let released = status(address)["counters"]["entries_released"].as_u64();
+        released.expect("a counter") > applied
     });
     drop(node);
 
@@ -65,6 +70,7 @@ fn an_empty_store_gets_a_whole_backup_and_then_takes_nothing_from_another_histor
         try_status(address).unwrap_or_default()["beside"]["backup"]["newest_ns"].is_u64()
     });
     drop(node);
+    assert!(!files(&new.join("v2/0000000000000000/chapters")).is_empty());
     assert!(!files(&new.join("v2/0000000000000000/states")).is_empty());
     let cold = format!("file://{}", new.display());
     let verified = output_of(&mut quorate(&[
