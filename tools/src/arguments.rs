@@ -281,7 +281,7 @@ mod tests {
     use super::*;
 
     fn read(line: &str) -> Reading {
-        // Every second piece stands between double quotes, and is one word.
+        // The pieces at odd positions were inside double quotes, so they are not split at spaces.
         let words = line
             .split('"')
             .enumerate()

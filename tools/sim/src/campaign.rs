@@ -6,7 +6,8 @@
 //! - In every fifth round through the configurations, nodes are also added and removed under new
 //!   ids.
 //! - Seeds from [`stack::FIRST_SEED`] on run the production stack, which has its own
-//!   configurations. Those from [`stack::FIRST_BACKUP_SEED`] on have backups, and others again.
+//!   configurations. Seeds from [`stack::FIRST_BACKUP_SEED`] on add backups, and use a separate
+//!   list of configurations.
 //! - A campaign reports its seeds, the simulated hours, the faults by kind, and the operations
 //!   checked.
 

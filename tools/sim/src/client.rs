@@ -88,7 +88,7 @@ pub struct Client {
     /// The consistency option that the last answer claims to meet. It is kept until it has been
     /// checked.
     pub(crate) granted: Option<Demand>,
-    /// The number of the client's cluster, once it was restored from its backup.
+    /// The new cluster number, if the client's cluster was restored from its backup.
     pub(crate) successor: Option<u64>,
     current: Option<Current>,
     next_at: u64,

@@ -88,7 +88,7 @@ pub struct Node {
     pub(crate) cluster_number: u64,
     /// True from the loss of all disks of the cluster until it is restored. The node cannot start.
     pub(crate) is_erased: bool,
-    /// The uploader of the running process in a world with backups. The cores then have none.
+    /// The uploader of the running process in a world with backups. All of its cores share it.
     pub(crate) uploader: Option<NodeUploader>,
 }
 

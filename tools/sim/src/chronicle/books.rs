@@ -53,7 +53,7 @@ impl Chronicle {
         )
     }
 
-    /// Records a ledger that has just applied this entry, unless another replica was earlier.
+    /// Records a ledger that has just applied this entry, unless another replica applied it first.
     pub(super) fn note_books(&self, scope: Scope, index: Index, ledger: &Ledger) {
         let inner = &mut *self.0.borrow_mut();
         let all = inner.books.entry(scope).or_default();
@@ -73,7 +73,9 @@ impl Chronicle {
         all.insert(index.0, books);
     }
 
-    /// Begins a group's log anew with the entry by which a restore has closed `time`.
+    /// Records the first log entry of a restored group, and discards the ledger states of its
+    /// predecessor. That entry is the `CLOSE_TIME` command with which the restore advanced the
+    /// ledger's clock to `time`.
     pub(crate) fn begin_restored(
         &self,
         scope: Scope,

@@ -30,8 +30,8 @@ impl SimObjectStore {
         (clock.now().0, clock.wall())
     }
 
-    /// Returns the oldest time that is within the kept period by every clock that has applied
-    /// retention.
+    /// Returns the oldest time that retention must still keep, according to the fastest clock of any
+    /// node that has run retention.
     pub(crate) fn kept_from(&self) -> u64 {
         match self.policy() {
             Policy::Keep => 0,

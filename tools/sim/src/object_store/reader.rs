@@ -53,7 +53,7 @@ impl SimObjectStore {
         Reader { way, instant }
     }
 
-    /// Runs a procedure on the store as it is, without faults, while the world stands still.
+    /// Runs a procedure on the store as it is, without faults, and without advancing simulated time.
     pub(crate) fn inspect<T>(&self, procedure: impl AsyncFnOnce(&Store) -> T) -> T {
         let (way, instant) = (Way::new(self), Some(Vec::new()));
         let (mut runner, mut now) = (Runner::new(Reader { way, instant }, false), 0);

@@ -7,7 +7,7 @@
 //!   change of an idle group that a slow clock has dated back into a moment that was already made.
 //! - A payment within the cluster is absent, or whole once the resolvers have ended it.
 //! - A restore only reads the store.
-//! - After the faults, a moment comes to include every change.
+//! - After the faults have ended, the backup catches up with every change.
 //!
 //! The checks use the ledgers' own timestamps, and not the rule by which a restore cuts.
 
@@ -26,9 +26,9 @@ use crate::stack::{MILLISECOND, SECOND, Stack};
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
-/// The most by which the timestamps of one entry lie apart.
+/// The maximum difference between the first and the last timestamp of one entry.
 const ENTRY_NS: u64 = MILLISECOND / 10;
-/// The mean number of the operator's intervals between two audits of a store.
+/// On average, a store is audited in one of this many turns of the operator.
 const AUDIT_ONE_IN: u64 = 25;
 /// The time after the payers' last answer within which a moment must have every change. A request to
 /// the store may back off for half of it.
@@ -124,7 +124,8 @@ impl Stack {
             let then = world.chronicle.books(Scope { cluster, group }, |all| {
                 all.range(..=part.cut).next_back().map(|(_, it)| it.audit)
             });
-            // Closing the time can let pending transfers expire, which changes no posted sum.
+            // A restore advances the ledger's clock, which can expire pending transfers. Posted sums
+            // are unaffected, so only they are compared.
             let is = ledger.inner().audit();
             let is_same = then.map_or(is.accounts == 0, |then| {
                 part.digest_at_cut == then.digest.get()
@@ -171,7 +172,8 @@ impl World {
             .clamp(first, last)
     }
 
-    /// Checks that the store has the objects of a moment, and that its marks leave no change out.
+    /// Checks that the store has the objects of a moment, and that the log up to its marks contains
+    /// every change up to its time.
     fn judge_moment(&self, cluster: usize, time: u64) -> Result<(), Broken> {
         let store = self.backup_of(cluster);
         let route = store.inspect(async |store| catalog::route(store, Some(time)).await);
@@ -186,7 +188,8 @@ impl World {
         self.judge_cuts(cluster, &moment, time, cuts)
     }
 
-    /// Checks that the entries up to each group's cut are its history up to `time`.
+    /// Checks that each group's restored entries are exactly its changes up to `time`. A group's
+    /// *cut* is the index of its last restored entry.
     fn judge_cuts(
         &self,
         cluster: usize,

@@ -187,8 +187,9 @@ impl Stack {
         let states =
             |node: &Restored| Vec::from_iter(node.groups.iter().map(|it| it.manifest.digest));
         if let Some(other) = nodes.iter().find(|one| states(one) != states(&nodes[0])) {
-            // A late moment of a dead node can add an entry of a leader with a slow clock. In
-            // production such nodes refuse each other (decision 185).
+            // A moment that a dead node was still uploading can arrive between two nodes' restores.
+            // It may add an entry that a leader with a slow clock dated before the restored time.
+            // In production such nodes refuse each other (decision 185).
             return match other.route.moment.time() == nodes[0].route.moment.time() {
                 true => Err(broken("a restore is exact", cluster, "two nodes differ")),
                 false => self.repeat_restore(world, cluster, restore),
@@ -246,7 +247,7 @@ impl Stack {
 
     /// Takes the operator's next steps after a disaster.
     pub(super) fn recover(&mut self, world: &mut World) -> Result<(), Broken> {
-        // A restore that the faults have made back off for long is repeated when they have ended.
+        // Store faults can push a restore into a long backoff, so it is restarted when they end.
         let is_interrupted = |_: &usize, restore: &mut Restore| match world.is_calm {
             true => !restore.is_in_calm,
             false => self.chance.permille(20),

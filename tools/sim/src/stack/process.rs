@@ -135,7 +135,7 @@ impl Process {
         };
         let cluster = world.nodes[self.node].cluster_number;
         match letter {
-            // The handshake refuses whoever has the number of the cluster's predecessor.
+            // In production, the handshake rejects a peer that still uses the old cluster number.
             Letter::Request(_, envelope, ..) if envelope.cluster != u128::from(cluster) => {}
             Letter::Peering {
                 to, start, head, ..

@@ -60,7 +60,8 @@ impl Restorer {
         }
     }
 
-    /// Restores the time `at`, or the newest moment, into one store for each core.
+    /// Restores the cluster as of the time `at`, or of the newest moment. Each core's files go into
+    /// its own element of `stores`.
     pub(super) async fn restore(
         &self,
         store: &Store,

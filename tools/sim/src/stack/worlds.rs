@@ -23,9 +23,9 @@ pub(super) enum Faults {
     Moving,
     /// Frequent short crashes, partitions, pauses and disk replacements.
     Storm,
-    /// Wrong clocks, and leadership transfers that put them in charge.
+    /// Wrong clocks, and leadership transfers that can make such a node the leader.
     Clocks,
-    /// All faults of the object store, with crashes and leaders that are deposed unawares.
+    /// All faults of the object store, with crashes and with stale leaders that still write to it.
     Store,
 }
 
@@ -60,7 +60,7 @@ const BACKUP_WORLDS: [World; 11] = [
     (2, 2, 0, Faults::Mild),
 ];
 
-/// Returns the worlds with backups, among which a seed chooses as among [`all`].
+/// Returns the worlds with backups. A seed selects one in the same way as in [`all`].
 pub(crate) fn with_backups() -> Vec<Asked> {
     BACKUP_WORLDS.into_iter().map(world).collect()
 }
