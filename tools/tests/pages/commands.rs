@@ -185,7 +185,7 @@ fn every_command_for_tls_leads_to_a_first_transfer() {
             .as_str()
     };
     let steps = [
-        "ADDRESSES=127.0.0.1:4001,",
+        "\nADDRESSES=127.0.0.1:4001,",
         "cert add client",
         "--tls tls/node-$n",
         "quorate proxy",
