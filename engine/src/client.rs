@@ -42,8 +42,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// the total timeout if that is longer.
 const ATTEMPT_MIN: Duration = Duration::from_secs(1);
 const ATTEMPTS: u32 = 4;
-/// The number of redirects that a request follows without a pause. More redirects suggest that an
-/// election is in progress.
+/// The number of redirects that a request follows in a row. It then pauses and asks the next node,
+/// because an election is in progress or outdated nodes name each other as the leader.
 const REDIRECTS_MAX: u32 = 2;
 /// How often a client that waits for a reply checks whether the node has moved.
 const LOOK: Duration = Duration::from_millis(250);
@@ -210,13 +210,13 @@ impl Client {
                 Ok(Attempt::Elsewhere(leader, status)) => {
                     self.leaders.remove(&group);
                     last = ClientError::Unavailable(status);
-                    if let Some(leader) = leader.filter(|&to| to != node && self.knows(to)) {
+                    let leader = leader.filter(|&to| to != node && self.knows(to));
+                    if let Some(leader) = leader.filter(|_| redirects < REDIRECTS_MAX) {
                         self.leaders.insert(group, leader);
                         redirects += 1;
-                        if redirects <= REDIRECTS_MAX {
-                            continue;
-                        }
+                        continue;
                     }
+                    redirects = 0;
                 }
                 Err(error) => {
                     self.leaders.remove(&group);
