@@ -17,6 +17,7 @@ use crate::error::ObjectError;
 use crate::ownership::{ClaimError, claim};
 use crate::retention::thin_group_with_grace;
 use crate::runner::Procedure;
+use crate::state;
 use crate::uploads::{StateUpload, UploadError, store_state};
 
 /// The number of attempts of a survey's request, after which the store is reported as refusing.
@@ -144,7 +145,10 @@ impl<S: ObjectStore> Uploader<S> {
         let grace = self.grace;
         let result = async move {
             // After a restart, only the store shows that there is a backup until a mark arrives.
-            match has_marks || newest_moment(&store, u64::MAX).await?.is_some() {
+            let has_backup = has_marks
+                || newest_moment(&store, u64::MAX).await?.is_some()
+                || !state::list(&store, group).await?.is_empty();
+            match has_backup {
                 true => thin_group_with_grace(&store, group, policy, grace)
                     .await
                     .map(Some),
