@@ -70,6 +70,8 @@ struct Inner {
     late: Vec<(u64, Task)>,
     /// Entries reported to cores as stored, by group.
     told: BTreeMap<u64, IndexRanges>,
+    /// The last entry of each group that was stored before the backup began.
+    before_backup: BTreeMap<u64, u64>,
     /// The provider of the keys for stored objects.
     keeper: Option<Keeper>,
     /// The number of segments that were merged.
@@ -125,6 +127,7 @@ impl SimObjectStore {
             now: 0,
             late: Vec::new(),
             told: BTreeMap::new(),
+            before_backup: BTreeMap::new(),
             epoch: 0,
             policy: Policy::Keep,
             wall_max: 0,
@@ -145,6 +148,7 @@ impl SimObjectStore {
 
     /// Records that a core is told that the store has a group's entries in this range.
     fn confirm(&self, group: u64, since: u64, last: u64) {
+        self.note_if_before_backup(group, last);
         let told = &mut self.0.borrow_mut().told;
         told.entry(group).or_default().insert(since, last);
     }

@@ -41,13 +41,37 @@ impl SimObjectStore {
         }
     }
 
+    fn states(&self, group: u64) -> Vec<StateName> {
+        let inner = self.0.borrow();
+        let names = inner.store.objects().map(|(name, _)| name);
+        Vec::from_iter(names.filter_map(|name| StateName::parse(group, name)))
+    }
+
+    /// Records a group's last stored entry if the store has neither a moment nor a state of the
+    /// group. No backup needs that log yet, so it may expire by its age alone.
+    pub(super) fn note_if_before_backup(&self, group: u64, last: u64) {
+        let expires = !matches!(self.policy(), Policy::Keep);
+        if expires && self.states(group).is_empty() && self.moments().is_empty() {
+            let mut inner = self.0.borrow_mut();
+            let noted = inner.before_backup.entry(group).or_default();
+            *noted = last.max(*noted);
+        }
+    }
+
     /// Returns the index up to which a group's log may have expired.
     pub(crate) fn expired_upto(&self, group: u64) -> u64 {
-        let (kept_from, inner) = (self.kept_from(), self.0.borrow());
-        let names = inner.store.objects().map(|(name, _)| name);
-        let states = names.filter_map(|name| StateName::parse(group, name));
-        let bases = states.filter(|state| state.time <= kept_from);
-        bases.map(|state| state.index).max().unwrap_or(0)
+        let (kept_from, states) = (self.kept_from(), self.states(group));
+        let bases = states.iter().filter(|state| state.time <= kept_from);
+        let before_backup = self.0.borrow().before_backup.get(&group).copied();
+        let ends = bases.map(|state| state.index).chain(before_backup);
+        ends.max().unwrap_or(0)
+    }
+
+    /// Returns the last entry of a group that has been reported as stored.
+    pub(crate) fn stored_upto(&self, group: u64) -> u64 {
+        let inner = self.0.borrow();
+        let last = inner.told.get(&group).and_then(|told| told.all().last());
+        last.map_or(0, |(_, last)| *last)
     }
 
     /// Returns the times of the moments that the store has, newest first.

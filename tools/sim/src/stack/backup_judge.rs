@@ -30,8 +30,8 @@ use crate::world::World;
 const ENTRY_NS: u64 = MILLISECOND / 10;
 /// On average, a store is audited in one of this many turns of the operator.
 const AUDIT_ONE_IN: u64 = 25;
-/// The time after the payers' last answer within which a moment must have every change. A request to
-/// the store may back off for half of it.
+/// The longest time in which the store may get neither more of the payers' changes nor a moment with
+/// all of them. A request to the store may back off for half of it.
 const RESUMED_NS: u64 = 60 * SECOND;
 
 const KEPT: &str = "kept times can be restored";
@@ -240,9 +240,18 @@ impl World {
             });
             (scope, last)
         };
-        let until = self.now + RESUMED_NS;
-        for (scope, (index, time)) in Vec::from_iter(self.scopes().map(last_change)) {
+        let changes = Vec::from_iter(self.scopes().map(last_change));
+        let (mut until, mut backlog) = (0, u64::MAX);
+        for (scope, (index, time)) in changes.iter().copied() {
             while !self.has_moment_after(scope, index, time) {
+                // Simulated groups seal a file every few entries, so a backlog can take minutes.
+                let unstored = changes.iter().map(|(scope, (index, _))| {
+                    index.saturating_sub(self.backup_of(scope.cluster).stored_upto(scope.group))
+                });
+                let unstored = unstored.sum();
+                if unstored < backlog {
+                    (until, backlog) = (self.now + RESUMED_NS, unstored);
+                }
                 if self.now > until {
                     let how = format!("none has entry {index} of group {}", scope.group);
                     return Err(broken("moments resume", scope.cluster, how));

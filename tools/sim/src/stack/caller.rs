@@ -21,6 +21,9 @@ struct Call {
     ask: Ask,
     again_at: u64,
     until: u64,
+    /// The number of attempts that have timed out. It picks the next node, because the hints of
+    /// removed nodes can point at each other.
+    timeouts: usize,
 }
 
 pub(super) struct Caller {
@@ -52,6 +55,7 @@ impl Caller {
             ask,
             again_at,
             until,
+            timeouts: 0,
         };
         self.calls.insert(token, call);
         self.send(token, now);
@@ -78,12 +82,15 @@ impl Caller {
         }
         let given_up = self.calls.extract_if(.., |_, call| call.until <= now);
         ended.extend(given_up.map(|(token, _)| (token, None)));
-        let late = self.calls.iter().filter(|(_, call)| call.again_at <= now);
-        let late = late.map(|(token, call)| (*token, address::group(call.ask.group)));
-        let (late, before) = (Vec::from_iter(late), self.leaders.clone());
-        for (token, group) in late {
-            let next = (before.get(&group).unwrap_or(&0) + 1) % self.members;
-            self.leaders.insert(group, next);
+        let mut late = Vec::new();
+        for (token, call) in &mut self.calls {
+            if call.again_at <= now {
+                call.timeouts += 1;
+                late.push((*token, address::group(call.ask.group), call.timeouts));
+            }
+        }
+        for (token, group, timeouts) in late {
+            self.leaders.insert(group, timeouts % self.members);
             self.send(token, now);
         }
         ended
