@@ -235,6 +235,9 @@ fn restored_nodes_form_a_cluster_that_refuses_other_histories_and_takes_new_disk
     ));
     site.json(&format!("{join} --node 4 --address {spare} --data-dir 4"));
     let (_three, _four) = (start("3"), start("4"));
+    // The new disk votes only once it has caught up.
+    let waited = site.run(&format!("status --addresses {first} --until replicated"));
+    assert!(waited.status.success(), "{waited:?}");
     site.json(&format!(
         "members --addresses {first} --replace 2=4={spare}"
     ));
