@@ -174,10 +174,10 @@ impl Node {
         (self.may_misread, self.slow_ns) = (false, 0);
         let (mut cores, newest_time) = (Vec::new(), std::sync::Arc::default());
         let backup = self.object_store.as_ref().filter(|_| plan.has_backup());
-        self.uploader = backup.zip(plan.history).map(|(store, history)| {
-            let cluster = self.cluster_number.into();
-            let (history, seed) = (History { cluster, ..history }, plan.seed ^ incarnation << 8);
-            NodeUploader::new(store, history, plan.cores, seed)
+        let cluster = u128::from(self.cluster_number);
+        let history = plan.history.map(|history| History { cluster, ..history });
+        self.uploader = backup.zip(history).map(|(store, history)| {
+            NodeUploader::new(store, history, plan.cores, plan.seed ^ incarnation << 8)
         });
         for core in 0..plan.cores {
             let (mut shard, opening) =
@@ -190,9 +190,8 @@ impl Node {
                     }
                 };
             shard.share_time(std::sync::Arc::clone(&newest_time));
-            if let Some(history) = plan.history {
-                let cluster = u128::from(self.cluster_number);
-                let opened = shard.open_history(History { cluster, ..history });
+            if let Some(history) = history {
+                let opened = shard.open_history(history);
                 opened.map_err(|error| Broken::CannotOpen {
                     node: self.number,
                     core,
