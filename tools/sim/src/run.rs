@@ -267,7 +267,15 @@ fn recover(world: &mut World, healed_at: u64) -> Result<u64, Broken> {
                 let mut replicas = replicas.filter_map(|node| node.replica(**scope));
                 replicas.any(|replica| replica.raft.role() == Role::Leader)
             };
-            let worst = open.iter().find(|scope| !is_led(scope)).unwrap_or(&open[0]);
+            // A client sends one request at a time, so a group that does not answer it also keeps
+            // its writes from the other groups.
+            let is_awaited = |scope: &&Scope| {
+                let mut awaited = world.clients.iter().filter_map(|client| client.waits_for());
+                awaited.any(|request| request.scope == **scope)
+            };
+            let worst = (open.iter().find(|scope| !is_led(scope)))
+                .or_else(|| open.iter().find(is_awaited))
+                .unwrap_or(&open[0]);
             return Err(Broken::NotLive {
                 scope: *worst,
                 waited_ms: waited / MILLISECOND,
