@@ -19,7 +19,7 @@ use wal::device::UNREADABLE;
 use wal::device::memory::MemoryDisk;
 
 use crate::faults::{Kind, Slots, Undo};
-use crate::node::Ending;
+use crate::node::{Ending, Node};
 use crate::sealed_judges;
 use crate::world::World;
 
@@ -352,11 +352,15 @@ impl World {
         !others.is_empty() && sealed_judges::within_reach(&others, true).is_ok()
     }
 
-    /// Returns the nodes of a cluster that may have lost data.
+    /// Returns the nodes of a cluster that may have lost data, or that recover as if they had. A
+    /// restored node does the latter if it crashes before it has recorded that its copy is current.
     pub(crate) fn damaged_of(&self, cluster: usize) -> Vec<NodeId> {
-        let nodes = self.suspects.iter().map(|node| &self.nodes[*node]);
-        nodes
-            .filter(|node| node.cluster == cluster)
+        let has_lost_votes = |node: &Node| {
+            let mut replicas = node.cores.iter().flat_map(|core| core.shard.replicas());
+            replicas.any(|replica| replica.raft.damage() == Damage::Votes)
+        };
+        (self.nodes_of(cluster).into_iter())
+            .filter(|node| self.suspects.contains(&node.number) || has_lost_votes(node))
             .map(|node| node.id)
             .collect()
     }
