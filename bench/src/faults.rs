@@ -280,6 +280,12 @@ pub const PROCEDURES: &[Fault] = &[
         strike: Strike::Procedure(SNAPSHOTS, repairs::few_descriptors),
     },
     Fault {
+        name: "few-mappings",
+        does: "Starts every node of a region repeatedly with too little address space for its mappings.",
+        holds: "The region becomes healthy once the limit is lifted.",
+        strike: Strike::Procedure(SNAPSHOTS, repairs::few_mappings),
+    },
+    Fault {
         name: "bad-chapters",
         does: "Flips a bit in a different chapter on each node of a stopped region.",
         holds: "The region becomes healthy without any flag.",

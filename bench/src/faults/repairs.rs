@@ -28,7 +28,12 @@ const BATCH: u64 = 8_000;
 /// The largest number of requests that are sent to fill chapters. A chapter holds about eight.
 const BATCHES_MAX: u64 = 200;
 /// The highest limit of file descriptors that is tried. A node must be able to start with fewer.
-const DESCRIPTORS_MAX: u32 = 200;
+const DESCRIPTORS_MAX: u64 = 200;
+/// The whole address space of a process, in KiB.
+const ADDRESS_SPACE_KIB: u64 = 1 << 37;
+/// The precision to which the smallest sufficient address space is searched, in KiB. It is less
+/// than the size of a chapter.
+const ADDRESS_STEP_KIB: u64 = 256;
 
 /// Moves the folders of two or all nodes after a clean stop. A copy has new inodes, as on a new
 /// disk.
@@ -151,7 +156,7 @@ pub(super) fn few_descriptors(bank: &mut Bank) -> Result<(), Trouble> {
     bank.stop_all(DE)?;
     for node in 0..3 {
         let mut limit = 8;
-        while !starts_with_descriptors(bank, node, limit)? {
+        while !starts_under(bank, node, "-n", limit)? {
             limit += 1;
             if limit > DESCRIPTORS_MAX {
                 let text = format!("node {} does not start with {limit} descriptors", node + 1);
@@ -160,6 +165,34 @@ pub(super) fn few_descriptors(bank: &mut Bank) -> Result<(), Trouble> {
         }
         bank.log(DE, &format!("{} starts with {limit} descriptors", node + 1));
         bank.kill(DE, &[node])?;
+    }
+    bank.start_all(DE)?;
+    recover(bank)?;
+    check_chapters(bank, batches)
+}
+
+/// Starts each node with too little address space, which makes a mapping fail just as too low a
+/// `vm.max_map_count` does, but affects no other process. A binary search for the smallest limit
+/// that suffices reaches the last mappings of a start. The region must have everything afterwards.
+pub(super) fn few_mappings(bank: &mut Bank) -> Result<(), Trouble> {
+    let batches = fill_chapters(bank)?;
+    bank.stop_all(DE)?;
+    for node in 0..3 {
+        let (mut too_low, mut enough) = (0, ADDRESS_SPACE_KIB);
+        while enough - too_low > ADDRESS_STEP_KIB {
+            let limit = too_low.midpoint(enough);
+            if starts_under(bank, node, "-v", limit)? {
+                bank.kill(DE, &[node])?;
+                enough = limit;
+            } else {
+                too_low = limit;
+            }
+        }
+        if enough == ADDRESS_SPACE_KIB {
+            let text = format!("node {} starts under no limit of address space", node + 1);
+            return Err(Trouble::Unsaid(text));
+        }
+        bank.log(DE, &format!("{} starts with {enough} KiB", node + 1));
     }
     bank.start_all(DE)?;
     recover(bank)?;
@@ -224,11 +257,12 @@ fn side_accounts(bank: &Bank) -> Result<Vec<Account>, Trouble> {
     Ok(bank.session(DE)?.request(LOOKUP_ACCOUNTS, &ids)?)
 }
 
-/// Starts a node under a limit of descriptors. Returns true once it has read its folder, and false
-/// if it ends first. A node that runs without the descriptors to answer is killed.
-fn starts_with_descriptors(bank: &mut Bank, node: usize, limit: u32) -> Result<bool, Trouble> {
+/// Starts a node under the limit that `ulimit` sets with `flag`. Returns true once it has read its
+/// folder, and false if it ends first. A node that runs without the means to answer is killed.
+fn starts_under(bank: &mut Bank, node: usize, flag: &str, limit: u64) -> Result<bool, Trouble> {
     let mut command = Command::new("sh");
-    command.args(["-c", &format!("ulimit -n {limit} && exec \"$@\""), "sh"]);
+    let script = format!("ulimit {flag} {limit} && exec \"$@\"");
+    command.args(["-c", &script, "sh"]);
     command.arg(&bank.clusters[DE].nodes.program);
     bank.start_as(command, DE, node, &[])?;
     let ticker = Ticker::every(10_000_000)?;
