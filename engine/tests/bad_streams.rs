@@ -24,9 +24,9 @@ use crate::full_disks::status;
 use crate::refusals::{Cluster, add};
 
 /// The cluster number that these tests use.
-const CLUSTER: u64 = 77;
+pub(crate) const CLUSTER: u64 = 77;
 
-fn bytes_of(frame: Outgoing) -> Vec<u8> {
+pub(crate) fn bytes_of(frame: Outgoing) -> Vec<u8> {
     let mut outbound = Outbound::new(CLUSTER, FrameLimits::PEER, MIB, 1);
     outbound.push(frame).expect("room");
     let mut bytes = Vec::new();

@@ -19,6 +19,7 @@ mod measure;
 mod old_names;
 mod one_time;
 mod ports;
+mod redirects;
 mod refusals;
 mod rest;
 mod server;
