@@ -17,7 +17,6 @@ use crate::group::Groups;
 use crate::limits::PULSE_AGAIN_NS;
 use crate::turn::Turn;
 use crate::turn::decide;
-use crate::turn::persist::Persisted;
 
 /// The minimum delay before a deadline that has nearly come is checked again, in nanoseconds.
 const LOOK_AGAIN_NS: u64 = 1_000_000;
@@ -64,8 +63,14 @@ impl Pulses {
 }
 
 impl Turn {
-    /// Proposes the scheduled operations that are due in the groups that this node leads.
-    pub(crate) fn pulse<M: StateMachine>(&mut self, groups: &mut Groups<M>, clock: &impl Clock) {
+    /// Proposes the scheduled operations that are due in the groups that this node leads. Unless the
+    /// log `has_room` in this turn, they are postponed.
+    pub(crate) fn pulse<M: StateMachine>(
+        &mut self,
+        groups: &mut Groups<M>,
+        has_room: bool,
+        clock: &impl Clock,
+    ) {
         if self.pulses.order.is_empty() {
             return;
         }
@@ -84,8 +89,7 @@ impl Turn {
                     .set(slot, Some(on_wall.max(wall + LOOK_AGAIN_NS)));
                 continue;
             }
-            let may_propose = self.write_queue.is_clear() && self.storage != Persisted::Full;
-            if replica.raft.role() == Role::Leader && may_propose {
+            if replica.raft.role() == Role::Leader && has_room {
                 decide::propose_due(replica, slot, operation, self, now, time);
             }
             // Applying the entry sets the next deadline. If the entry is lost, the leader at this

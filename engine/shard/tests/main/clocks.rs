@@ -1,11 +1,11 @@
 //! Tests that a reservation of one minute still ends after about a minute when wall clocks are or
-//! were wrong.
+//! were wrong, or when the group is never idle.
 
 use raft::ids::GroupId;
 use raft::state_machine::StateMachine;
 use shard::shard::unfinished::UNFINISHED;
 
-use crate::tally::HOLD;
+use crate::tally::{ADD, HOLD};
 use crate::world::{SECOND, World};
 
 const DAY: u64 = 86_400 * SECOND;
@@ -28,6 +28,25 @@ fn held_for(world: &mut World) -> u64 {
     let from = world.now();
     world.run_until(DAY, "it is let go", |world| !is_held(world));
     world.now() - from
+}
+
+#[test]
+fn a_scheduled_operation_is_proposed_although_every_turn_brings_a_command() {
+    let mut world = World::new(1, 1);
+    world.elect();
+    let until = hold(&mut world, 0) + MINUTE;
+    world.run_for(MINUTE - SECOND);
+    let is_held = |world: &World| {
+        let machine = world.shard(1).machine_of(GroupId(0));
+        machine.expect("it is there").held_until == Some(until)
+    };
+    assert!(is_held(&world));
+    for _ in 0..200 {
+        world.ask(1, 0, ADD, b"load", false);
+        world.wire.0.borrow_mut().now += SECOND / 100;
+        world.step();
+    }
+    assert!(!is_held(&world));
 }
 
 #[test]
