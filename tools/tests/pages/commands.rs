@@ -34,9 +34,11 @@ const MEASUREMENTS: [&str; 2] = ["docs/benchmarks.md", "docs/performance.md"];
 const DISASTERS: &str = "docs/disasters.md";
 const ALONE: [&str; 4] = ["unshare", "--user", "--map-root-user", "--net"];
 
+/// The start of every script. Its trap repeats the signal, because a job that has only just been
+/// forked still has the shell's handler, and can lose the first one.
 const PRELUDE: &str = "set -e
 ip link set lo up 2>/dev/null || true
-trap 'kill $(jobs -p) 2>/dev/null; wait' EXIT";
+trap 'while kill $(jobs -pr) 2>/dev/null; do sleep 1; done; wait' EXIT";
 
 fn is_asked(kind: &str) -> bool {
     std::env::var("QUORATE_PAGES").is_ok_and(|asked| asked == kind)
