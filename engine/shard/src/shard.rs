@@ -190,9 +190,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let (mut context, _, _, log_space) = self.lend();
         log_space.look_at_damage(&mut context, now);
         self.time_passed(now, clock);
-        // Look before the clients' commands enter the queue, or a steady load would keep scheduled
-        // operations out of the log.
-        let has_room = self.turn.write_queue.is_clear() && self.turn.storage != Persisted::Full;
+        let has_room = self.turn.has_room_for_pulses();
         self.decide(clock);
         self.turn.pulse(&mut self.groups, has_room, clock);
         self.persist(now);

@@ -17,6 +17,7 @@ use crate::group::Groups;
 use crate::limits::PULSE_AGAIN_NS;
 use crate::turn::Turn;
 use crate::turn::decide;
+use crate::turn::persist::Persisted;
 
 /// The minimum delay before a deadline that has nearly come is checked again, in nanoseconds.
 const LOOK_AGAIN_NS: u64 = 1_000_000;
@@ -63,6 +64,12 @@ impl Pulses {
 }
 
 impl Turn {
+    /// Returns whether the log has taken everything that earlier turns gave it. Ask before the
+    /// clients' commands enter the queue, or a steady load keeps scheduled operations out of the log.
+    pub(crate) fn has_room_for_pulses(&self) -> bool {
+        self.write_queue.is_clear() && self.storage != Persisted::Full
+    }
+
     /// Proposes the scheduled operations that are due in the groups that this node leads. Unless the
     /// log `has_room` in this turn, they are postponed.
     pub(crate) fn pulse<M: StateMachine>(
