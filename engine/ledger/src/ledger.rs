@@ -50,7 +50,7 @@ use crate::records::limits::{
 };
 use crate::records::mark::Marks;
 use crate::records::mutants::{Mutant, is_planted};
-use crate::records::transaction::{Answer, State, addresses_a_gate};
+use crate::records::transaction::{Answer, Context, Reserve, State, addresses_a_gate};
 use crate::records::transfer::Transfer;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
@@ -197,7 +197,7 @@ impl Ledger {
     /// propose a pulse then.
     #[must_use]
     pub fn next_expiry(&self) -> Option<u64> {
-        self.books.pendings.next_expiry()
+        self.books.next_expiry()
     }
 
     /// Returns the number of rows that are not yet in an attached chapter.
@@ -262,9 +262,11 @@ impl Ledger {
             }
             Write::CreateTransfers(events) => {
                 let times = self.begin(time);
+                let held = self.books.held_places(events);
                 let (books, digest, undo_log) =
                     (&mut self.books, &mut self.digest, &mut self.undo_log);
                 let mut creation = TransferCreation::new(books, digest, undo_log, events);
+                creation.hold(&held);
                 widest!(batch::run(&mut creation, events, times, reply));
                 self.took(times, events.len());
             }
@@ -336,6 +338,7 @@ impl Ledger {
             digest: &mut self.digest,
             undo_log: &mut self.undo_log,
             at,
+            is_queued: false,
         };
         for (place, seen) in seen.enumerate() {
             let answer = match keeps_order && seen >= start {
@@ -440,10 +443,14 @@ impl Ledger {
 /// Returns the minimum level for a request, and whether the request adds rows and is therefore
 /// subject to backpressure from chapter writing.
 fn demands(request: &Write<'_>) -> (u8, bool) {
+    let is_at_home = |head: &Reserve| head.context().has(Context::AT_HOME);
     match request {
         Write::Pulse(()) | Write::CreateAccounts(_) => (0, false),
         Write::CreateTransfers(_) => (0, true),
         Write::Resolve(asked) if addresses_a_gate(asked) => (SAFE_RETRIES_LEVEL, true),
+        Write::Reserve(asked) if asked.iter().any(|(head, _)| is_at_home(head)) => {
+            (SAFE_RETRIES_LEVEL, true)
+        }
         Write::MarkPartnerPayments(_) => (SAFE_RETRIES_LEVEL, false),
         Write::Reserve(_) | Write::Resolve(_) | Write::CloseTime(_) => (TRANSACTIONS_LEVEL, true),
         Write::SetCreditLimits(_) => (CREDIT_LIMITS_LEVEL, true),
@@ -510,10 +517,18 @@ impl StateMachine for Ledger {
     }
 
     fn is_held(&self, operation: u8, events: &[u8]) -> bool {
-        let transfers = <[Transfer]>::ref_from_bytes(events).unwrap_or_default();
-        self.books.has_safe_retries
-            && operation == operation::CREATE_TRANSFERS
-            && self.books.transactions.hold(transfers)
+        let books = &self.books;
+        match operation {
+            operation::CREATE_ACCOUNTS => {
+                let accounts = <[Account]>::ref_from_bytes(events).unwrap_or_default();
+                accounts.iter().any(|event| books.holds_account(event))
+            }
+            operation::CREATE_TRANSFERS if books.has_safe_retries => {
+                let transfers = <[Transfer]>::ref_from_bytes(events).unwrap_or_default();
+                books.transactions.hold(transfers) || !books.held_places(transfers).is_empty()
+            }
+            _ => false,
+        }
     }
 
     fn fullest_table(&self) -> Option<TableFill> {

@@ -7,6 +7,7 @@ pub(crate) mod buckets;
 pub(crate) mod freezing;
 pub(crate) mod gap;
 pub mod id_index;
+pub(crate) mod id_map;
 pub(crate) mod id_runs;
 pub(crate) mod pages;
 pub(crate) mod prefetch;

@@ -14,6 +14,10 @@ pub(crate) mod transactions;
 pub(crate) mod transfers;
 mod walk;
 
+use zerocopy::little_endian::U128;
+use zerocopy::{FromBytes, Immutable, IntoBytes};
+
+use crate::tables::books::Books;
 use crate::tables::cursors::{Cursor, Slice};
 
 /// The cost of reading a row that may be in a chapter, in rows in memory.
@@ -24,6 +28,26 @@ const SEARCH: usize = 32;
 /// Makes a cursor from a function that reads only rows that never change.
 fn cursor(advance: impl FnMut(&mut Slice<'_>) -> bool + Send + 'static) -> Box<dyn Cursor> {
     Box::new(advance)
+}
+
+/// Makes a cursor that answers each id of the body with what `find` returns for it, if anything.
+fn each_id<T: IntoBytes + Immutable>(
+    find: impl Fn(&Books, u128) -> Option<T> + Send + 'static,
+) -> Box<dyn Cursor> {
+    let mut done = 0;
+    cursor(move |slice| {
+        let ids = <[U128]>::ref_from_bytes(slice.body).unwrap_or_default();
+        for id in ids.iter().skip(done) {
+            if let Some(found) = find(slice.books, id.get()) {
+                slice.reply.extend_from_slice(found.as_bytes());
+            }
+            done += 1;
+            if !(slice.spend)(SEARCH) {
+                break;
+            }
+        }
+        done >= ids.len()
+    })
 }
 
 /// Makes a cursor for a read whose reply is already known, because it is small or is a plain copy.

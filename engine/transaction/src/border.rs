@@ -186,18 +186,19 @@ impl Border<'_> {
         let asked = Resolve {
             after: 0.into(),
             posts: posts.into(),
-            ..*asked
+            ..asked.with_flags(asked.flags() & Resolve::SPARES)
         };
         asked.as_bytes().to_vec()
     }
 }
 
 /// Returns the facts that a region may state about its chain: the fingerprint, the number of
-/// groups, and a gate of its own.
+/// groups, a gate of its own, and the wish for an intent in the order of the request.
 fn allowed_context(from: &Region, stated: &Context) -> Context {
     let (mut context, gate) = (Context::default(), stated.gate.get());
     context.fingerprint = stated.fingerprint;
     context.groups = stated.groups;
+    context.flags = stated.flags & (Context::INTENT | Context::FOLLOWS);
     if address::cluster(gate) == from.cluster as u32 && address::group(gate) < from.groups {
         context.gate = stated.gate;
     }

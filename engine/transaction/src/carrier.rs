@@ -9,17 +9,9 @@
 use ledger::status::CreateResult;
 use ledger::transfer::Transfer;
 
-use crate::running::{Question, Running, Wait};
+use crate::round::{Round, put};
+use crate::running::Running;
 use crate::{Ask, Garbled, waves};
-
-/// The maximum size of a request body in bytes. The sub-request of a single chain is always
-/// smaller.
-const BODY_BYTES_MAX: usize = 1_048_320;
-
-/// The shortest pause, in nanoseconds, before a request to a busy group is retried. The pause
-/// doubles while a chain waits for another coordinator or a resolver.
-const PAUSE_NS_MIN: u64 = 2_000_000;
-const PAUSE_NS_MAX: u64 = 100_000_000;
 
 /// A linked chain of transfers that spans several groups.
 #[derive(Clone, Debug)]
@@ -49,13 +41,7 @@ pub struct Across {
 pub struct Carrier {
     chains: Vec<Running>,
     waves: Vec<u32>,
-    /// For each request in flight, the chain index and part index of each of its sub-requests.
-    asked: Vec<Vec<(usize, usize)>>,
-    /// The latest timestamp seen in the local region.
-    after: u64,
-    pause_ns: u64,
-    /// The decision clusters that have not failed during this request, in order of preference.
-    deciders: Vec<u64>,
+    round: Round,
     /// Unsent notifications that release the remote reservations of attempts that were restarted.
     early_news: Vec<Ask>,
 }
@@ -75,10 +61,7 @@ impl Carrier {
         Self {
             waves: waves::of_chains(events.iter().map(|events| &events[..])),
             chains,
-            asked: Vec::new(),
-            after,
-            pause_ns: 0,
-            deciders: Vec::new(),
+            round: Round::new(after),
             early_news: Vec::new(),
         }
     }
@@ -92,7 +75,7 @@ impl Carrier {
     #[must_use]
     pub fn with_retries(mut self, deciders: &[u64]) -> Self {
         self.chains.iter_mut().for_each(Running::allow_retries);
-        self.deciders = deciders.to_vec();
+        self.round.deciders = deciders.to_vec();
         self
     }
 
@@ -109,17 +92,15 @@ impl Carrier {
         let Some(wave) = open.map(|(_, wave)| *wave).min() else {
             return Vec::new();
         };
-        let mut asks: Vec<Ask> = Vec::new();
-        self.asked.clear();
+        let mut asks = Vec::new();
+        self.round.begin();
         for (at, chain) in self.chains.iter_mut().enumerate() {
             if self.waves[at] != wave {
                 continue;
             }
-            chain.begin(&self.deciders);
-            for question in chain.questions(self.after) {
-                let ask = put(&question, &mut asks);
-                self.asked.resize_with(asks.len(), Vec::new);
-                self.asked[ask].push((at, question.part));
+            chain.begin(&self.round.deciders);
+            for question in chain.questions(self.round.after, |_| false) {
+                self.round.ask(at, &question, &mut asks);
             }
         }
         asks
@@ -143,48 +124,14 @@ impl Carrier {
     /// Fails if the number of answers is wrong, or if an answer from the local cluster does not
     /// match its request.
     pub fn answered<B: AsRef<[u8]>>(&mut self, answers: &[B]) -> Result<(), Garbled> {
-        if answers.len() != self.asked.len() {
-            return Err(Garbled);
-        }
-        let mut wait = Wait::No;
-        let mut touched = Vec::new();
-        for (answer, asked) in answers.iter().zip(&self.asked) {
-            let Some(answers) = crate::answers(answer.as_ref(), asked.len()) else {
-                // A malformed answer from a remote region is treated as no answer, so that the
-                // region cannot end a client's session.
-                for &(chain, part) in asked {
-                    if !self.chains[chain].is_abroad(part) {
-                        return Err(Garbled);
-                    }
-                    self.chains[chain].unheard(part, &mut self.deciders);
-                    touched.push(chain);
-                }
-                continue;
-            };
-            for (answer, &(chain, part)) in answers.iter().zip(asked) {
-                if !self.chains[chain].is_abroad(part) {
-                    self.after = self.after.max(answer.timestamp.get());
-                }
-                wait = wait.max(self.chains[chain].answered(part, *answer)?);
-                touched.push(chain);
-            }
-        }
-        touched.sort_unstable();
-        touched.dedup();
-        for chain in touched {
+        for chain in self.round.answered(&mut self.chains, answers)? {
             let chain = &mut self.chains[chain];
-            chain.advance();
             if let Some(next) = chain.next_attempt() {
                 for question in std::mem::replace(chain, next).news() {
                     put(&question, &mut self.early_news);
                 }
             }
         }
-        self.pause_ns = match wait {
-            Wait::No => 0,
-            Wait::Briefly => PAUSE_NS_MIN,
-            Wait::Patiently => (2 * self.pause_ns).clamp(PAUSE_NS_MIN, PAUSE_NS_MAX),
-        };
         Ok(())
     }
 
@@ -192,20 +139,20 @@ impl Carrier {
     /// milliseconds.
     #[must_use]
     pub const fn has_to_wait(&self) -> bool {
-        self.pause_ns > 0
+        self.round.pause_ns > 0
     }
 
     /// Returns the nanoseconds that the next requests should wait.
     #[must_use]
     pub const fn pause_ns(&self) -> u64 {
-        self.pause_ns
+        self.round.pause_ns
     }
 
     /// Returns the latest timestamp that the client or an answer from the local region has
     /// reported.
     #[must_use]
     pub const fn after(&self) -> u64 {
-        self.after
+        self.round.after
     }
 
     /// Returns the results of each chain. Call it once `asks` returns no more requests.
@@ -213,24 +160,4 @@ impl Carrier {
     pub fn results(&self) -> Vec<Vec<CreateResult>> {
         self.chains.iter().map(Running::results).collect()
     }
-}
-
-/// Appends a sub-request to a batch with the same group and operation, or starts a new batch.
-/// Returns the batch's index in `asks`.
-fn put(question: &Question, asks: &mut Vec<Ask>) -> usize {
-    let fits = |ask: &Ask| {
-        ask.group == question.group
-            && ask.operation == question.operation
-            && ask.body.len() + question.bytes.len() <= BODY_BYTES_MAX
-    };
-    let ask = asks.iter().rposition(fits).unwrap_or_else(|| {
-        asks.push(Ask {
-            group: question.group,
-            operation: question.operation,
-            body: Vec::new(),
-        });
-        asks.len() - 1
-    });
-    asks[ask].body.extend_from_slice(&question.bytes);
-    ask
 }

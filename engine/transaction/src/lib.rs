@@ -18,8 +18,9 @@
 //!   ([`decisions`]).
 //! - [`resolver::Resolver`] ends the reservations of a coordinator that has failed. It asks the
 //!   deciding group, which voids the transaction if it is still undecided.
-//! - From level 5 on, a chain may take several attempts ([`carrier::Carrier::with_retries`]). Each
-//!   attempt is a transaction with its own number ([`numbers`]).
+//! - From level 5 on, [`sequence::Sequence`] runs a request's chains with the results that they have
+//!   in one group. A chain may take several attempts, each of which is a transaction with its own
+//!   number ([`numbers`]). Below that level, [`carrier::Carrier`] runs the chains.
 //! - [`history_check::HistoryCheck`] detects that a remote region has lost posted transactions.
 //! - [`reconcile::Reconciler`] settles the transactions that such a loss has left open or partial.
 
@@ -36,7 +37,9 @@ mod part;
 pub mod reconcile;
 pub mod regions;
 pub mod resolver;
+mod round;
 mod running;
+pub mod sequence;
 pub mod syntax;
 pub mod waves;
 

@@ -46,6 +46,10 @@ pub enum Mutant {
     VoidsBeforeAllAnswered,
     /// A resolver voids a transaction that the successor of its decider does not know to be posted.
     SuccessorDecides,
+    /// A chain may overtake an earlier chain of its request that has to wait.
+    ChainsOvertake,
+    /// A deciding group posts at once, even before the earlier chains of the request.
+    PostsOutOfOrder,
 }
 
 #[cfg(feature = "mutants")]

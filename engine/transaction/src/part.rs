@@ -6,7 +6,7 @@ use ledger::transaction::{Answer, NUMBER_TAKEN, State};
 
 use crate::address;
 use crate::carrier::Across;
-use crate::running::{GIVEN_UP, RESTARTED};
+use crate::running::{EXPIRED_PENDING, GIVEN_UP, RESTARTED};
 
 /// The lowest status number that is not one of TigerBeetle's errors. Statuses from here on are
 /// Quorate's own, or mean success.
@@ -53,11 +53,34 @@ impl Part {
         self.state() == Some(State::Reserved)
     }
 
-    pub(crate) fn has_ended(&self) -> bool {
+    /// Returns whether the group knows the transaction's outcome.
+    pub(crate) fn has_outcome(&self) -> bool {
         matches!(
             self.state(),
             Some(State::Posted | State::Void | State::Refused)
         )
+    }
+
+    /// Returns whether the group has applied the transaction's outcome.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.has_outcome() && !self.answer.is_some_and(|answer| answer.is_deferred())
+    }
+
+    /// Returns the index in the chain of the event that an answer blames, which counts only the
+    /// group's own events.
+    pub(crate) fn blamed(&self, answer: &Answer) -> usize {
+        let place = self.places.get(answer.event.get() as usize);
+        place.copied().unwrap_or(self.first_place())
+    }
+
+    /// Returns the event that violates a rule and its status, if the group's intent objects.
+    pub(crate) fn objection(&self) -> Option<(usize, u32)> {
+        let answer = (self.answer).filter(|answer| self.is_reserved() && answer.status != 0)?;
+        let status = match self.status() {
+            GIVEN_UP if !self.is_abroad => EXPIRED_PENDING,
+            status => status,
+        };
+        Some((self.blamed(&answer), status))
     }
 
     /// Returns the status with which the group refused or voided the chain. A taken transaction

@@ -12,12 +12,14 @@
 //! gate has reserved. Such a chain starts another attempt if, and only if, the gate's record says
 //! [`RESTARTED`]. All coordinators of a request therefore agree on whether it has ended.
 
+mod order;
 mod questions;
 
 use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transaction::{Answer, HELD, State};
 use ledger::transfer::Transfer;
 
+pub(crate) use self::order::Order;
 pub(crate) use self::questions::Question;
 use crate::carrier::Across;
 use crate::mutants::{Mutant, is_planted};
@@ -34,8 +36,8 @@ const BUSY_ABROAD_MAX: u32 = 20;
 /// while another transaction holds its ids. It must release them long before a resolver considers
 /// it abandoned.
 const HELD_ROUNDS_MAX: u32 = 8;
-/// The maximum number of attempts for one chain. Without it, a remote region that keeps holding the
-/// chain's ids could cause endless restarts.
+/// The maximum number of attempts for one chain between regions. Without it, a remote region that
+/// keeps holding the chain's ids could cause endless restarts.
 const ATTEMPTS_MAX: u32 = 64;
 /// The status of a chain that is aborted although none of its events violated a rule.
 pub(crate) const GIVEN_UP: u32 = CreateTransferStatus::PendingTransferExpired.number();
@@ -43,9 +45,13 @@ pub(crate) const GIVEN_UP: u32 = CreateTransferStatus::PendingTransferExpired.nu
 /// it.
 pub(crate) const RESTARTED: u32 = 1103;
 
+/// The status of a chain that posts or voids an expired pending transfer. Clients see it as
+/// `pending_transfer_expired`, but the records must tell it from [`GIVEN_UP`].
+pub(crate) const EXPIRED_PENDING: u32 = 1105;
+
 /// The phase of the two-phase commit that an attempt is in.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Step {
     /// The groups of the client's region reserve their events.
     Reserve,
     /// The groups of remote regions reserve their events.
@@ -104,10 +110,13 @@ pub(crate) struct Running {
     busy: u32,
     held_rounds: u32,
     retries: Option<Retries>,
+    /// The chain's relation to its request, if it runs in a [`crate::sequence::Sequence`].
+    order: Option<Order>,
 }
 
 impl Running {
-    /// Creates the first attempt of a chain. `groups` has the group of each event.
+    /// Creates the first attempt of a chain. `groups` has the group of each event. It omits the
+    /// last event of a chain that is not closed, which no group needs to see.
     pub(crate) fn new(
         number: u128,
         events: Vec<Transfer>,
@@ -137,6 +146,7 @@ impl Running {
             busy: 0,
             held_rounds: 0,
             retries: None,
+            order: None,
         };
         if let Some(decider) = across.and_then(|across| across.decider) {
             running.decides(decider);
@@ -169,11 +179,11 @@ impl Running {
     /// been reached.
     pub(crate) fn next_attempt(&self) -> Option<Self> {
         let retries = self.retries.as_ref()?;
-        let is_restarted = self.is_done() && self.parts[self.gate].status() == RESTARTED;
-        if !is_restarted || retries.attempts == ATTEMPTS_MAX {
+        let is_restarted = self.is_done() && self.restarts_at(self.parts[self.gate].status());
+        if !is_restarted || !self.persists() && retries.attempts >= ATTEMPTS_MAX {
             return None;
         }
-        let mut groups = vec![0; self.events.len()];
+        let mut groups = vec![0; self.parts.iter().map(|part| part.places.len()).sum()];
         for part in &self.parts {
             part.places
                 .iter()
@@ -183,11 +193,12 @@ impl Running {
         let contended = |part: &Part| part.is_held && !part.is_abroad;
         Some(Self {
             retries: Some(Retries {
-                attempts: retries.attempts + 1,
+                attempts: retries.attempts.saturating_add(1),
                 is_new: true,
                 contended: self.parts.iter().position(contended),
                 ..*retries
             }),
+            order: self.order.map(Order::renewed),
             ..Self::new(number, self.events.clone(), &groups, self.across)
         })
     }
@@ -226,6 +237,15 @@ impl Running {
         let state = State::from_number(answer.state.get()).ok_or(Garbled)?;
         let (step, is_reserving) = (self.step, self.is_reserving());
         let part = self.parts.get_mut(at).ok_or(Garbled)?;
+        if let Some(order) = self.order.as_mut().filter(|_| is_reserving)
+            && state == State::Busy
+        {
+            order.is_blocked = true;
+            // The chain may only be waiting for earlier chains of its own request.
+            if !order.is_first {
+                return Ok(Wait::No);
+            }
+        }
         if is_reserving {
             let is_held = state == State::Busy && answer.status.get() == HELD;
             part.is_held = is_held && self.retries.is_some();
@@ -317,12 +337,16 @@ impl Running {
             }),
             Step::Follow | Step::Done => None,
         };
-        if next == Some(Step::Gate) {
+        self.enter(next.unwrap_or(self.step));
+    }
+
+    fn enter(&mut self, step: Step) {
+        if step == Step::Gate {
             // Discard the gate's earlier answer, because only a new one proves that it has
             // processed the delegation or withdrawal.
             self.parts[self.gate].answer = None;
         }
-        self.step = next.unwrap_or(self.step);
+        self.step = step;
         if self.step == Step::Follow {
             let mut followed = self.parts.iter().filter(|part| part.is_followed());
             if followed.all(Part::has_ended) || is_planted(Mutant::FollowForgotten) {
@@ -338,7 +362,7 @@ impl Running {
             let held = self.gives_way()?;
             self.broken.get_or_insert((held, RESTARTED));
         }
-        self.broken = self.reason().or(self.broken);
+        self.broken = self.failure();
         self.agree();
         if let Some(part) = self
             .parts
@@ -365,6 +389,10 @@ impl Running {
     fn gives_way(&mut self) -> Option<usize> {
         let held = self.at_home().filter(|part| part.is_held);
         let (group, place) = held.map(|part| (part.group, part.first_place())).min()?;
+        if self.is_trial() {
+            self.held_rounds += HELD_ROUNDS_MAX / 2;
+            return (self.held_rounds > HELD_ROUNDS_MAX).then_some(place);
+        }
         let reserved = self.at_home().filter(|part| part.is_reserved());
         let highest = reserved.map(|part| part.group).max()?;
         self.held_rounds += 1;
@@ -379,7 +407,7 @@ impl Running {
             self.held_rounds += u32::from(self.parts.iter().any(|part| part.is_held));
             return None;
         }
-        self.broken = self.reason().or(self.broken);
+        self.broken = self.failure();
         self.agree();
         Some(self.after_reserving())
     }
@@ -411,7 +439,7 @@ impl Running {
         // A remote group's outcome is trusted only if that group is the decider.
         let counts = |at: usize, part: &Part| !part.is_abroad || at == self.decider;
         let parts = self.parts.iter().enumerate();
-        let ended = parts.filter(|(at, part)| counts(*at, part) && part.has_ended());
+        let ended = parts.filter(|(at, part)| counts(*at, part) && part.has_outcome());
         let ended: Vec<Option<State>> = ended.map(|(_, part)| part.state()).collect();
         if ended.contains(&Some(State::Posted)) {
             self.broken = None;
@@ -421,7 +449,7 @@ impl Running {
             // The gate's record belongs to a different chain with the same number, so it says
             // nothing about the other parts.
             (Some(_), Some(State::Refused), _) if gate.status() == RESTARTED => Step::Done,
-            (Some(_), ..) if gate.has_ended() => Step::Follow,
+            (Some(_), ..) if gate.has_outcome() => Step::Follow,
             (Some(_), Some(State::Reserved), _) if self.decider == self.gate => Step::Decide,
             (Some(_), ..) => Step::Gate,
             (None, _, Some(State::Reserved | State::Unknown)) => Step::Decide,
@@ -483,16 +511,30 @@ impl Running {
         self.at_home().find(is_it).map_or(group, |part| part.group)
     }
 
+    /// Returns the reason for aborting the attempt after the groups have answered, if there is one.
+    fn failure(&self) -> Option<Reason> {
+        // An attempt that gives way has not heard all groups, so its first objection is unknown.
+        let restart = self.broken.filter(|(_, status)| *status == RESTARTED);
+        let objections = self.parts.iter().filter_map(Part::objection);
+        let objection = objections.chain(self.open_end()).min();
+        let objection = objection.map(|found| {
+            if self.is_trial() {
+                (0, RESTARTED)
+            } else {
+                found
+            }
+        });
+        self.reason().or(restart).or(objection).or(self.broken)
+    }
+
     /// Returns the earliest event that a group reported as the cause of a refusal or a void, with
     /// its status.
     fn reason(&self) -> Option<Reason> {
         let reasons = self.parts.iter().enumerate().filter_map(|(at, part)| {
-            let event = part.answer?.event.get() as usize;
+            let answer = part.answer?;
+            let event = answer.event.get() as usize;
             match part.state()? {
-                State::Refused => {
-                    let place = part.places.get(event).copied();
-                    Some((place.unwrap_or(part.first_place()), part.status()))
-                }
+                State::Refused => Some((part.blamed(&answer), part.status())),
                 // A remote region that does not decide may blame only its own events.
                 State::Void
                     if part.is_abroad && at != self.decider && !part.places.contains(&event) =>
@@ -512,6 +554,7 @@ impl Running {
     pub(crate) fn results(&self) -> Vec<CreateResult> {
         let mut results = vec![CreateResult::new(0, 0); self.events.len()];
         let moment = |part: &Part| part.answer.map_or(0, |answer| answer.timestamp.get());
+        let created = |at| CreateResult::new(at, CreateTransferStatus::Created.number());
         let here = moment(&self.parts[self.gate]);
         for part in &self.parts {
             let at = if part.is_abroad { here } else { moment(part) };
@@ -519,17 +562,20 @@ impl Running {
             let step = 1 + own_answer.map_or(0, |answer| u64::from(answer.skipped.get()));
             for (own, &place) in part.places.iter().enumerate() {
                 results[place] = match self.broken {
-                    None => CreateResult::new(
-                        at + own as u64 * step,
-                        CreateTransferStatus::Created.number(),
-                    ),
-                    Some((event, RESTARTED)) if event == place => CreateResult::new(at, GIVEN_UP),
+                    None if self.imports() => created(self.events[place].timestamp.get()),
+                    None => created(at + own as u64 * step),
+                    Some((event, RESTARTED | EXPIRED_PENDING)) if event == place => {
+                        CreateResult::new(at, GIVEN_UP)
+                    }
                     Some((event, status)) if event == place => CreateResult::new(at, status),
                     Some(_) => {
                         CreateResult::new(at, CreateTransferStatus::LinkedEventFailed.number())
                     }
                 };
             }
+        }
+        if let Some((last, status)) = self.open_end() {
+            results[last] = CreateResult::new(here, status);
         }
         results
     }

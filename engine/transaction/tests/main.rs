@@ -10,6 +10,7 @@ mod peering;
 mod reconciling;
 mod restored_bank;
 mod retries;
+mod sequences;
 mod world;
 
 use ledger::mutants as books;

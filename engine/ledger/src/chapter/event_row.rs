@@ -20,8 +20,11 @@ use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::records::credit_limit::CreditLimit;
-use crate::records::row::{Record, TransferRow};
+use crate::records::row::{Ending, Record, TransferRow};
 use crate::records::transfer::{Transfer, TransferFlags};
+
+/// The bit in the `user_data_64` of a transaction's record that says that it has an [`Ending`].
+const HAS_ENDING: u64 = 1 << 63;
 
 /// The kind of a row in the transfer table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +86,10 @@ impl EventRow {
         row.0.user_data_128 = joined(record.first_group, record.fingerprint).into();
         row.0.amount = joined(record.gate, record.partner).into();
         row.0.user_data_64 = (u64::from(record.groups) << 32 | u64::from(event)).into();
+        if let Some(ending) = record.ending {
+            row.0.user_data_64 |= HAS_ENDING | u64::from(ending.skipped) << 48;
+            row.0.pending_id = joined(ending.timestamp, record.events_hash).into();
+        }
         row.0.user_data_32 = status.into();
         row.0.timeout = record.events.into();
         row
@@ -135,7 +142,19 @@ impl EventRow {
             gate: self.0.amount.get() as u64,
             partner: (self.0.amount.get() >> 64) as u64,
             groups: (self.0.user_data_64.get() >> 32) as u16,
+            events_hash: (self.0.pending_id.get() >> 64) as u64,
+            ending: self.ends_intent().then(|| Ending {
+                timestamp: self.0.pending_id.get() as u64,
+                skipped: (self.0.user_data_64.get() >> 48) as u8,
+            }),
         })
+    }
+
+    /// Returns whether the row is a transaction's record from level 5 on, which no client sees.
+    pub(crate) fn ends_intent(&self) -> bool {
+        self.kind() == RowKind::Spent
+            && self.0.debit_account_id == 0
+            && self.0.user_data_64.get() & HAS_ENDING != 0
     }
 
     /// Builds the row for the expiry of the pending transfer that is stored at `row`.

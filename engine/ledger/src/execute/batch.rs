@@ -158,6 +158,37 @@ pub(crate) fn run<C: Creation>(
     }
 }
 
+/// Executes the events as one chain, whatever their flags `linked` say, and rolls them back. Calls
+/// `succeeded` after each event that succeeds, and returns the first that fails.
+pub(crate) fn rehearse<C: Creation>(
+    creation: &mut C,
+    events: &[C::Event],
+    times: Timestamps,
+    imports: bool,
+    mut succeeded: impl FnMut(&C),
+) -> Option<(usize, Outcome<u32>)> {
+    creation.chain_begins();
+    let failed = events.iter().enumerate().find_map(|(place, event)| {
+        creation.look_ahead(place);
+        let (head, at) = (C::head(event), times.at(place));
+        let outcome = match envelope(head, Chain::None, false, imports, times.first) {
+            Some(status) => Outcome {
+                status,
+                timestamp: at,
+            },
+            None => creation.create(place, event, at),
+        };
+        if outcome.status == C::Status::CREATED {
+            succeeded(creation);
+            return None;
+        }
+        let (status, timestamp) = (outcome.status.number(), outcome.timestamp);
+        Some((place, Outcome { status, timestamp }))
+    });
+    creation.chain_ends(true);
+    failed
+}
+
 /// Checks the rules for chains, imports and timestamps in order of precedence. Returns the status
 /// of the first rule that is violated.
 #[inline(always)]

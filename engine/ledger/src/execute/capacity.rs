@@ -126,9 +126,9 @@ impl Books {
     /// account whose id is already stored needs none.
     pub(crate) fn has_room_for_accounts(&self, events: &[u8]) -> bool {
         let events = <[Account]>::ref_from_bytes(events).unwrap_or_default();
-        let room = self.accounts.rows_max() - self.accounts.len();
         let is_new = |event: &&Account| self.accounts.find(event.id.get()).is_none();
-        events.len() <= room || events.iter().filter(is_new).count() <= room
+        let fits = |accounts| self.accounts.has_room(accounts);
+        fits(events.len()) || fits(events.iter().filter(is_new).count())
     }
 
     /// Returns whether the tables are certain to have capacity for all of these transfers. A

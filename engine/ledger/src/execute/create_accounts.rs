@@ -83,6 +83,10 @@ fn judge(books: &Books, event: &Account, at: u64) -> Result<u64, (CreateAccountS
     if id == u128::MAX {
         return refuse(S::IdMustNotBeIntMax);
     }
+    // Requests of a session never get this status, because they wait (`StateMachine::is_held`).
+    if books.holds_account(event) {
+        return refuse(S::AccountsFull);
+    }
     if let Some(row) = books.accounts.find(id) {
         let existing = books.accounts.row(row);
         let status = compare(books, event, existing);

@@ -62,6 +62,8 @@ pub(crate) struct TransferCreation<'a> {
     sieve: Sieve,
     /// True if the events are the reservations of a cross-group transaction.
     promises: bool,
+    /// The indexes of the events that must wait for an intent, in ascending order.
+    held: &'a [usize],
 }
 
 impl<'a> TransferCreation<'a> {
@@ -82,12 +84,18 @@ impl<'a> TransferCreation<'a> {
             ahead: [Ahead::NOTHING; PLACES],
             sieve: Sieve::UNSIFTED,
             promises: false,
+            held: &[],
         };
         creation.books.transfers.sift(events, &mut creation.sieve);
         creation.hash(0);
         creation.hash(AHEAD);
         creation.guess(0);
         creation
+    }
+
+    /// Refuses the events at these indexes without using up their ids.
+    pub(crate) const fn hold(&mut self, places: &'a [usize]) {
+        self.held = places;
     }
 
     /// Runs the first pipeline stage: hashes the ids of [`AHEAD`] events and prefetches their index
@@ -150,6 +158,12 @@ impl Creation for TransferCreation<'_> {
 
     #[inline(always)]
     fn create(&mut self, place: usize, event: &Transfer, at: u64) -> Outcome<CreateTransferStatus> {
+        if !self.held.is_empty() && self.held.binary_search(&place).is_ok() {
+            return Outcome {
+                status: TRY_AGAIN,
+                timestamp: at,
+            };
+        }
         let ahead = self.ahead[place % PLACES];
         match self.settle(event, &ahead, at) {
             Ok(timestamp) => Outcome {

@@ -18,7 +18,7 @@ use crate::tables::outcomes::Ended;
 /// each of which used one timestamp.
 pub(crate) fn expire(books: &mut Books, digest: &mut Digest, times: Timestamps) -> usize {
     let mut expired = 0;
-    if is_planted(Mutant::ExpiryForgotten) {
+    if books.next_expiry().is_none() || is_planted(Mutant::ExpiryForgotten) {
         return expired;
     }
     while expired < EXPIRIES_MAX {

@@ -1,11 +1,13 @@
 //! The participant's side of two-phase commit, in which a group reserves its events and later posts
 //! or voids them.
 //!
+//! From level 5 on, a group makes an intent ([`crate::execute::intents`]). Below that level, and for
+//! coordinators of older versions, it stores reservations as described here.
+//!
 //! - A transaction's state is stored in ordinary rows: a record under its number, its reservations,
 //!   and their posts or voids. A repeated or late request finds these rows and gets the current
 //!   state.
-//! - The list of open transactions is derived from the reservations. Only the set of transactions
-//!   that can still be withdrawn is separate state, which snapshots contain.
+//! - The list of open transactions is derived from the reservations.
 //! - Each reservation sets aside table capacity for the row that resolves it, so resolving cannot
 //!   fail.
 
@@ -15,14 +17,16 @@ use zerocopy::FromBytes;
 
 use crate::execute::batch;
 use crate::execute::create_transfers::TransferCreation;
+use crate::execute::escrow::Escrow;
 use crate::execute::imported;
+use crate::execute::intents::hash_of;
 use crate::execute::new_transfer;
 use crate::execute::undo_log::UndoLog;
 use crate::records::mutants::{Mutant, is_planted};
-use crate::records::row::{Record, TransferRow};
+use crate::records::row::{Ending, Record, TransferRow};
 use crate::records::status::{CreateResult, CreateTransferStatus};
 use crate::records::transaction::{Answer, Part, Reserve, Resolve, State, id, number_of};
-use crate::records::transaction::{Context, DELEGATE, HELD, NUMBER_TAKEN, TELL, WITHDRAW};
+use crate::records::transaction::{Context, DELEGATE, HELD, NUMBER_TAKEN, QUEUED, TELL, WITHDRAW};
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
@@ -36,20 +40,33 @@ pub(crate) struct Transacting<'a> {
     pub(crate) undo_log: &'a mut UndoLog,
     /// The timestamps for the next events.
     pub(crate) at: Timestamps,
+    /// True if an earlier part of the same coordinator was answered "busy" in this command.
+    pub(crate) is_queued: bool,
 }
 
 impl Transacting<'_> {
     /// Reserves this group's events of a transaction atomically, and records the result.
     pub(crate) fn reserve(&mut self, head: &Reserve, own: &[Transfer]) -> Answer {
+        let context = head.context();
+        let has_intent = self.books.has_safe_retries && context.has(Context::INTENT);
+        self.is_queued &= has_intent && context.has(Context::FOLLOWS);
+        let answer = match self.books.record_of(head.number.get()) {
+            Some(record) => self.reserve_again(head, own, &record),
+            None if self.is_queued => Answer::new(State::Busy, self.at.first).because(0, QUEUED),
+            None if has_intent => self.intend(head, own),
+            None => self.store_reservations(head, own),
+        };
+        self.is_queued |= answer.state == State::Busy as u32;
+        answer
+    }
+
+    fn store_reservations(&mut self, head: &Reserve, own: &[Transfer]) -> Answer {
         let number = head.number.get();
         let context = match self.books.has_safe_retries {
             true => head.context(),
             false => Context::default(),
         };
-        if let Some(record) = self.books.record_of(number) {
-            return self.reserve_again(head, own, &record);
-        }
-        if let Some(answer) = self.has_to_wait(own) {
+        if let Some(answer) = self.has_to_wait(number, own) {
             return answer;
         }
         let most = self.books.reservations_max();
@@ -68,8 +85,9 @@ impl Transacting<'_> {
             gate: context.gate.get(),
             partner: context.partner.get(),
             groups: context.groups.get(),
+            ..Record::default()
         };
-        if broken.is_none() && context.is_gate.get() == 1 {
+        if broken.is_none() && context.has(Context::GATE) {
             self.books.transactions.undelegated.insert(number);
         }
         if record.refusal.is_none() || !is_planted(Mutant::RefusalForgotten) {
@@ -104,10 +122,17 @@ impl Transacting<'_> {
 
     /// Returns the answer for events that cannot be reserved now, because their ids are held or a
     /// table is full.
-    fn has_to_wait(&self, own: &[Transfer]) -> Option<Answer> {
+    fn has_to_wait(&self, number: u128, own: &[Transfer]) -> Option<Answer> {
         let (books, open) = (&*self.books, &self.books.transactions);
         let busy = Answer::new(State::Busy, self.at.first);
-        if own.iter().any(|event| open.has_promised(event.id.get())) {
+        let mut escrow = Escrow::of_batch(books);
+        let is_held = |(place, event): (usize, &Transfer)| {
+            let rows = [Part::Reservation, Part::Void].map(|part| id(number, part, place));
+            open.has_promised(event.id.get())
+                || escrow.holds(event)
+                || rows.into_iter().any(|id| open.intents.holds(id))
+        };
+        if open.intents.holds(number) || own.iter().enumerate().any(is_held) {
             return Some(busy.because(0, if books.has_safe_retries { HELD } else { 0 }));
         }
         let most = books.reservations_max();
@@ -189,6 +214,9 @@ impl Transacting<'_> {
     /// only reports its state.
     pub(crate) fn resolve(&mut self, asked: &Resolve) -> Answer {
         let number = asked.number.get();
+        if let Some(intent) = self.books.transactions.intents.get(number) {
+            return self.resolve_intent(asked, intent.head);
+        }
         let action = match asked.posts.get() {
             DELEGATE | WITHDRAW if !self.books.has_safe_retries => TELL,
             action => action,
@@ -204,12 +232,7 @@ impl Transacting<'_> {
         if is_planted(Mutant::DecidedAgain) && !is_open && action == 1 {
             return Answer::new(State::Posted, self.at.first);
         }
-        if !is_open || action == TELL {
-            return answer;
-        }
-        let was_undelegated = self.books.transactions.undelegated.remove(&number);
-        let may_withdraw = was_undelegated || is_planted(Mutant::WithdrawsAfterDelegation);
-        if action == DELEGATE || action == WITHDRAW && !may_withdraw {
+        if !is_open || action == TELL || !self.may_end(number, action) {
             return answer;
         }
         // If the fingerprints differ, the decider has posted a different chain under this number.
@@ -220,6 +243,14 @@ impl Transacting<'_> {
             _ => (asked.event.get(), asked.status.get()),
         };
         self.end(number, &record, Some((event, status)).filter(|_| !posts))
+    }
+
+    /// Records that the gate of an open transaction was asked, and returns whether the action ends
+    /// the transaction. A delegation never does, and a withdrawal only before any delegation.
+    pub(super) fn may_end(&mut self, number: u128, action: u32) -> bool {
+        let was_undelegated = self.books.transactions.undelegated.remove(&number);
+        let may_withdraw = was_undelegated || is_planted(Mutant::WithdrawsAfterDelegation);
+        action != DELEGATE && (action != WITHDRAW || may_withdraw)
     }
 
     /// Posts the reservations of an open transaction. If `broken` gives a failed event and its
@@ -237,7 +268,7 @@ impl Transacting<'_> {
         }
         self.books.transfers.let_go(events.len());
         let (first, next) = (self.at.first, self.at.at(1));
-        TransferCreation::new(self.books, self.digest, self.undo_log, &events).resolve_all(self.at);
+        TransferCreation::new(self.books, self.digest, self.undo_log, &events).store_all(self.at);
         self.at = self.at.after(events.len());
         if let Some((event, status)) = broken {
             return Answer::new(State::Void, first).because(event, status);
@@ -253,12 +284,17 @@ impl Transacting<'_> {
     /// Voids a transaction that this group has never seen. The record acts as a tombstone, which
     /// refuses any reserve request that arrives later.
     fn forbid(&mut self, asked: &Resolve) -> Answer {
-        if self.books.transfers.full() {
+        let is_held = self.books.transactions.intents.holds(asked.number.get());
+        if self.books.transfers.full() || is_held {
             return Answer::new(State::Busy, self.at.first);
         }
         let (event, status) = (asked.event.get(), asked.status.get().max(1));
         let record = Record {
             refusal: Some((event, status)),
+            ending: self.books.has_safe_retries.then_some(Ending {
+                timestamp: self.at.first,
+                skipped: 0,
+            }),
             ..Record::default()
         };
         if !is_planted(Mutant::NoFence) {
@@ -268,7 +304,7 @@ impl Transacting<'_> {
     }
 
     /// Stores the group's record of a transaction as a row under the transaction's number.
-    fn note(&mut self, number: u128, record: Record) {
+    pub(super) fn note(&mut self, number: u128, record: Record) {
         let record_id = id(number, Part::Record, 0);
         let hash = self.books.hasher.hash(record_id);
         self.books.transfers.spend(record_id, hash, Some(record));
@@ -276,8 +312,12 @@ impl Transacting<'_> {
 }
 
 impl Books {
+    /// Returns the record of a transaction, which for an open intent has no outcome yet.
     pub(crate) fn record_of(&self, number: u128) -> Option<Record> {
-        self.transfers.record(id(number, Part::Record, 0))
+        match self.transactions.intents.get(number) {
+            Some(intent) => Some(intent.head.record()),
+            None => self.transfers.record(id(number, Part::Record, 0)),
+        }
     }
 
     /// Returns a row that a transaction with a record must have.
@@ -296,13 +336,22 @@ impl Books {
         };
         // The record of a refusal stores no events to compare. That is safe, because it reserves
         // nothing that different events could misuse.
-        let has_same_events = record.refusal.is_some()
-            || record.events as usize == own.len() && own.iter().enumerate().all(is_reserved);
+        let has_same_events = match record.events_hash {
+            _ if record.refusal.is_some() => true,
+            0 => record.events as usize == own.len() && own.iter().enumerate().all(is_reserved),
+            hash => hash == hash_of(own),
+        };
         has_same_events && !differ(chain, record.fingerprint)
     }
 
     /// Returns the state of a transaction that has a record, as an answer at the time `now`.
     fn state_of(&self, number: u128, record: &Record, now: u64) -> Answer {
+        if let Some(intent) = self.transactions.intents.get(number) {
+            return intent.head.answer(now);
+        }
+        if let Some(ending) = record.ending {
+            return record.answer(ending);
+        }
         if let Some((event, status)) = record.refusal {
             let by_itself = record.events > 0;
             let state = if by_itself {
@@ -333,10 +382,13 @@ impl Books {
     }
 
     /// Returns the state that a transaction had when the transfer table had `end` rows, as an
-    /// answer at the time `now`.
+    /// answer at the time `now`. An intent leaves no trace of its past, and has its present state.
     pub(crate) fn state_before(&self, number: u128, end: usize, now: u64) -> Answer {
         let is_later = |id| end < self.transfers.len() && !self.transfers.has_before(id, end);
         let record = self.record_of(number);
+        if let Some(record) = record.filter(Record::is_of_intent) {
+            return self.state_of(number, &record, now);
+        }
         let Some(record) = record.filter(|_| !is_later(id(number, Part::Record, 0))) else {
             return Answer::new(State::Unknown, now);
         };
@@ -378,7 +430,7 @@ fn reserved(record: &Record, now: u64) -> Answer {
 }
 
 /// Returns true if both fingerprints are known, and they are those of different chains.
-const fn differ(one: u64, other: u64) -> bool {
+pub(super) const fn differ(one: u64, other: u64) -> bool {
     one != 0 && other != 0 && one != other
 }
 
@@ -390,7 +442,11 @@ const fn rows_for(own: &[Transfer]) -> usize {
 
 /// Returns whether the transaction is new and the transfer table has too little capacity for it.
 pub(crate) fn lacks_room(books: &Books, head: &Reserve, own: &[Transfer]) -> bool {
-    !books.transfers.has_room(rows_for(own)) && books.record_of(head.number.get()).is_none()
+    let rows = match books.has_safe_retries && head.context().has(Context::INTENT) {
+        true => 1,
+        false => rows_for(own),
+    };
+    !books.transfers.has_room(rows) && books.record_of(head.number.get()).is_none()
 }
 
 /// Builds the answer for a posted transaction from the timestamps of the group's first two events.
@@ -411,6 +467,7 @@ fn resolving(reservation: &Transfer, broken: Option<(u32, u32)>, place: usize) -
         return Transfer {
             id: reservation.pending_id,
             pending_id: reservation.id,
+            amount: reservation.amount,
             flags: TransferFlags::POST_PENDING_TRANSFER.0.into(),
             ..Transfer::default()
         };
@@ -419,6 +476,7 @@ fn resolving(reservation: &Transfer, broken: Option<(u32, u32)>, place: usize) -
     Transfer {
         id: id(number, Part::Void, place).into(),
         pending_id: reservation.id,
+        amount: reservation.amount,
         flags: TransferFlags::VOID_PENDING_TRANSFER.0.into(),
         // Both values must be non-zero, because a zero field would inherit the reservation's user
         // data.

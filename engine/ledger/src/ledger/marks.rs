@@ -39,7 +39,7 @@ impl Ledger {
         };
         let earliest = after(request, time).min(COMMAND_TIME_MAX);
         let first = self.lane().starting(earliest.max(self.timestamp + 1)).first;
-        match advances_clock || self.books.pendings.due(first).is_some() {
+        match advances_clock || self.books.next_expiry().is_some_and(|at| at <= first) {
             true => first,
             false => 0,
         }

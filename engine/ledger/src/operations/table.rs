@@ -117,6 +117,12 @@ macro_rules! operation_table {
                     by [Client Auditor];
                 /// Returns this group's parts of the payments with the given numbers.
                 219 LOOKUP_PAYMENTS LookupPayments {Numbers} => (PaymentPart) {} by [Client Auditor];
+                /// Returns this group's transfers of payments, each in the form of a reservation and
+                /// under that reservation's id; see [`crate::transaction::reservation_id`].
+                220 LOOKUP_PAYMENT_TRANSFERS LookupPaymentTransfers [U128; EVENTS_MAX] => (Transfer)
+                    {} by [Client Auditor];
+                /// Returns those of the given ids that belong to a transfer or are used up.
+                221 FIND_USED_IDS FindUsedIds [U128; EVENTS_MAX] => (U128) {} by [Client Auditor];
             }
         }
     };

@@ -23,8 +23,10 @@ use crate::persist::snapshot::{
 };
 use crate::records::account::Account;
 use crate::records::limits::EVENT_ROWS_MAX;
+use crate::records::transfer::Transfer;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
+use crate::tables::intents::IntentHead;
 use crate::tables::partners::PartnerPayment;
 
 /// A restore that is in progress.
@@ -38,6 +40,8 @@ pub(crate) struct Restore {
     head: Option<Head>,
     end: Option<End>,
     chapters: BTreeMap<u64, Chapter>,
+    /// The section of the intents, which can be checked only when all other tables are complete.
+    intents: Vec<u8>,
 }
 
 impl Restore {
@@ -50,6 +54,7 @@ impl Restore {
             head: None,
             end: None,
             chapters: BTreeMap::new(),
+            intents: Vec::new(),
         }
     }
 
@@ -186,6 +191,7 @@ impl Restore {
                 let undelegated = &mut books.transactions.undelegated;
                 undelegated.extend(numbers.iter().map(|number| number.get()));
             }
+            Section::Intents => self.intents.extend_from_slice(elements),
             Section::Rows => {
                 for row in each {
                     let (row, both) = parse_row(row).ok_or(malformed)?;
@@ -278,6 +284,7 @@ impl Restore {
         if books.transfers.last_timestamp() != head.last_timestamp.get() {
             return Err(malformed);
         }
+        restore_intents(books, &self.intents).ok_or(malformed)?;
         if head.version.get() >= SPARSE_VERSION {
             books.transfers.thin_out_from(end.sparse_from.get());
         }
@@ -289,6 +296,18 @@ impl Restore {
         };
         Ok((clock, end.digest.get()))
     }
+}
+
+/// Opens the intents of a snapshot. Returns `None` if one is malformed.
+fn restore_intents(books: &mut Books, mut section: &[u8]) -> Option<()> {
+    while let Ok((head, rest)) = IntentHead::read_from_prefix(section) {
+        let held = head.held.get() as usize;
+        let (events, rest) = <[Transfer]>::ref_from_prefix_with_elems(rest, held).ok()?;
+        books.is_sound(&head, events).then_some(())?;
+        books.open_intent(head, events.to_vec());
+        section = rest;
+    }
+    Some(())
 }
 
 /// Parses a row and the balances after it.

@@ -10,6 +10,7 @@
 //! reservations    144 bytes for each slot, occupied or free
 //! partners        40 bytes for each payment with another region; from version 6 on
 //! undelegated     16 bytes for each transaction that can be withdrawn; from version 6 on
+//! intents         128 bytes for each intent and for each of its events; from version 6 on
 //! rows            256 bytes for each row that is in no attached chapter, with its balances
 //! end             48 bytes: the digest after restoring, and the last chapter's checksum
 //! ```
@@ -30,6 +31,7 @@ use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::execute::capacity::TableRows;
+use crate::records::transfer::Transfer;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
 use crate::tables::limit_table::LIMIT_BYTES;
@@ -86,11 +88,12 @@ pub(crate) enum Section {
     NumberedOutcomes = 9,
     PartnerPayments = 10,
     Undelegated = 11,
+    Intents = 12,
 }
 
 impl Section {
     /// All sections, in the order in which a snapshot contains them.
-    pub(crate) const ALL: [Self; 11] = [
+    pub(crate) const ALL: [Self; 12] = [
         Self::Head,
         Self::LongBooks,
         Self::Accounts,
@@ -100,6 +103,7 @@ impl Section {
         Self::Reservations,
         Self::PartnerPayments,
         Self::Undelegated,
+        Self::Intents,
         Self::Rows,
         Self::End,
     ];
@@ -114,7 +118,7 @@ impl Section {
     pub(crate) const fn element(self) -> usize {
         match self {
             Self::Head => size_of::<Head>(),
-            Self::Accounts => 128,
+            Self::Accounts | Self::Intents => 128,
             Self::CreditLimits => LIMIT_BYTES,
             Self::LongBooks => size_of::<LongBooks>(),
             Self::ReservationOutcomes => 64,
@@ -226,10 +230,11 @@ pub(crate) struct Snapshot {
     head: Head,
     long_books: Option<LongBooks>,
     sparse_from: Option<u64>,
-    /// The entries of the two small tables that remain to be written. Both tables were copied when
-    /// the snapshot began.
+    /// The entries of the small tables that remain to be written. These tables were copied when the
+    /// snapshot began.
     partner_payments: IntoIter<PartnerPayment>,
     undelegated: IntoIter<u128>,
+    intents: IntoIter<Transfer>,
     /// The ledger's digest when the snapshot began.
     digest: u128,
     /// The checksum of the last chapter that was attached when the snapshot began.
@@ -285,6 +290,7 @@ impl Snapshot {
             sparse_from,
             partner_payments: Vec::from_iter(books.partners.all().copied()).into_iter(),
             undelegated: Vec::from_iter(books.transactions.undelegated.clone()).into_iter(),
+            intents: intents(books).into_iter(),
             digest,
             chain,
             section: Some(Section::Head),
@@ -346,6 +352,7 @@ impl Snapshot {
             Section::Reservations => books.pendings.take_frozen(count, out),
             Section::PartnerPayments => take(&mut self.partner_payments, count, out),
             Section::Undelegated => take(&mut self.undelegated.by_ref().map(U128::new), count, out),
+            Section::Intents => take(&mut self.intents, count, out),
             Section::Rows => {
                 let end = (self.head.rows.get() as usize).min(self.row + count);
                 let rows = self.row..end;
@@ -402,6 +409,16 @@ fn version(books: &Books, clock: &Clock) -> u32 {
     } else {
         SNAPSHOT_VERSION
     }
+}
+
+/// Returns the head and the events of each intent, in the order of their numbers.
+fn intents(books: &Books) -> Vec<Transfer> {
+    let (open, mut elements) = (&books.transactions, Vec::new());
+    for intent in open.since.keys().filter_map(|one| open.intents.get(*one)) {
+        elements.push(zerocopy::transmute!(intent.head));
+        elements.extend_from_slice(&intent.events);
+    }
+    elements
 }
 
 /// Appends up to `count` elements, and returns true if there were any.

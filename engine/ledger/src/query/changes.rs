@@ -1,7 +1,7 @@
 //! The queries that read the change stream, either by time range or from a sequence number on.
 //!
-//! - Every row of the transfer table is one change. Its sequence number is the row number, so it is
-//!   the same on every replica.
+//! - Every row of the transfer table is one change, except the record that ends an intent. Its
+//!   sequence number is the row number, so it is the same on every replica.
 //! - TigerBeetle's `get_change_events` omits spent ids, and Quorate's `get_changes` includes them.
 
 use zerocopy::{FromZeros, IntoBytes};
@@ -59,18 +59,26 @@ pub(crate) fn from_number(books: &Books, filter: &ChangesFilter) -> Box<dyn Curs
     };
     let by_time = books.transfers.range_within(since).start;
     let by_number = usize::try_from(filter.number_min.get()).unwrap_or(usize::MAX);
-    let limit = CHANGES_MAX.min(filter.limit.get() as usize);
-    let mut rows = (by_time.max(by_number)..books.transfers.len()).take(limit);
+    let mut left = CHANGES_MAX.min(filter.limit.get() as usize);
+    let mut rows = (by_time.max(by_number)..books.transfers.len()).map(TransferRow::new);
     cursor(move |slice| {
-        rows.all(|row| {
-            let numbered = Change {
-                number: (row as u64).into(),
-                reserved: 0.into(),
-                event: change(slice.books, TransferRow::new(row)),
-            };
-            slice.reply.extend_from_slice(numbered.as_bytes());
-            (slice.spend)(ROW)
-        })
+        while left > 0
+            && let Some(row) = rows.next()
+        {
+            if !slice.books.transfers.event(row).ends_intent() {
+                let numbered = Change {
+                    number: row.0.into(),
+                    reserved: 0.into(),
+                    event: change(slice.books, row),
+                };
+                slice.reply.extend_from_slice(numbered.as_bytes());
+                left -= 1;
+            }
+            if !(slice.spend)(ROW) {
+                return false;
+            }
+        }
+        true
     })
 }
 

@@ -5,13 +5,13 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use crate::chapter::event_row::{EventRow, RowKind};
 use crate::query::walk::{STEP_ROWS, Walk, read};
-use crate::query::{SEARCH, cursor};
+use crate::query::{SEARCH, cursor, each_id};
 use crate::records::filter::Period;
 use crate::records::limits::TIMESTAMP_MAX;
 use crate::records::payment::{PaymentPart, PostedFilter};
-use crate::records::row::Record;
-use crate::records::transaction::{State, is_first, number_of, reservation_id};
-use crate::records::transfer::TransferFlags;
+use crate::records::row::{Record, TransferRow};
+use crate::records::transaction::{State, is_first, number_of, place_of, reservation_id};
+use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::books::Books;
 use crate::tables::cursors::Cursor;
 
@@ -49,12 +49,12 @@ pub(crate) fn posted(books: &Books, filter: &PostedFilter) -> Box<dyn Cursor> {
             events.clear();
             read(slice.books, walk.step(), &mut events);
             let mut cost = events.len();
-            for post in events.iter().rev().filter(|row| is_first_post(row)) {
-                let number = number_of(post.fields().pending_id.get());
-                let record = slice.books.record_of(number).unwrap_or_default();
+            for row in events.iter().rev() {
+                let Some((number, record, timestamp)) = ended_by(slice.books, row) else {
+                    continue;
+                };
                 // The decider's address includes a cluster only if the chain spans regions.
                 if record.refusal.is_none() && record.first_group >> 32 != 0 {
-                    let timestamp = post.fields().timestamp.get();
                     let part = part(number, &record, State::Posted as u32, timestamp);
                     slice.reply.extend_from_slice(part.as_bytes());
                 }
@@ -68,11 +68,19 @@ pub(crate) fn posted(books: &Books, filter: &PostedFilter) -> Box<dyn Cursor> {
     })
 }
 
-/// Returns whether a row may be the post of a transaction's first event in this group.
-fn is_first_post(row: &EventRow) -> bool {
-    row.kind() == RowKind::Transfer
+/// Returns the transaction whose intent or first reservation this row ends, with the time.
+fn ended_by(books: &Books, row: &EventRow) -> Option<(u128, Record, u64)> {
+    let fields = row.fields();
+    if row.ends_intent() {
+        let record = row.as_record()?;
+        return Some((fields.id.get(), record, record.ending?.timestamp));
+    }
+    let is_first_post = row.kind() == RowKind::Transfer
         && row.has(TransferFlags::POST_PENDING_TRANSFER)
-        && is_first(row.fields().pending_id.get())
+        && is_first(fields.pending_id.get());
+    let number = is_first_post.then(|| number_of(fields.pending_id.get()))?;
+    let record = books.record_of(number)?;
+    (!record.is_of_intent()).then_some((number, record, fields.timestamp.get()))
 }
 
 /// Begins `lookup_payments`, which skips unknown numbers.
@@ -85,10 +93,12 @@ pub(crate) fn lookup(books: &Books) -> Box<dyn Cursor> {
             let answer = books.state_before(number, end, 0);
             let state = answer.state.get();
             if state != State::Unknown as u32 {
-                let reservation = (state == State::Reserved as u32)
-                    .then(|| books.transfers.event_of(reservation_id(number, 0)));
-                let timestamp =
-                    (reservation.flatten()).map_or(answer.timestamp, |row| row.fields().timestamp);
+                let since = books.transactions.intents.get(number);
+                let since = since.map(|intent| intent.head.since).or_else(|| {
+                    let first = books.transfers.event_of(reservation_id(number, 0))?;
+                    (state == State::Reserved as u32).then_some(first.fields().timestamp)
+                });
+                let timestamp = since.unwrap_or(answer.timestamp);
                 let record = books.record_of(number).unwrap_or_default();
                 let part = part(number, &record, state, timestamp.get());
                 slice.reply.extend_from_slice(part.as_bytes());
@@ -99,6 +109,40 @@ pub(crate) fn lookup(books: &Books) -> Box<dyn Cursor> {
             }
         }
         done >= numbers.len()
+    })
+}
+
+/// Begins `lookup_payment_transfers`, which skips the ids of unknown events.
+pub(crate) fn transfers() -> Box<dyn Cursor> {
+    each_id(reservation)
+}
+
+/// Returns the reservation with this id, or an intent's transfer in the form of that reservation.
+/// Its amount is what the transfer posts.
+fn reservation(books: &Books, id: u128) -> Option<Transfer> {
+    let (number, place) = (number_of(id), place_of(id));
+    let record = books.record_of(number)?;
+    if !record.is_of_intent() {
+        return Some(books.transfers.row(books.transfers.find_transfer(id)?));
+    }
+    let transfer = match books.transactions.intents.get(number) {
+        Some(intent) => *intent.transfers().get(place)?,
+        None if record.refusal.is_some() || place >= record.events as usize => return None,
+        None => {
+            let end = books.transfers.row_of(number)?.0 as usize;
+            let first = end.checked_sub(record.events as usize)?;
+            books.transfers.row(TransferRow::new(first + place))
+        }
+    };
+    let posts_nothing = TransferFlags::PENDING | TransferFlags::VOID_PENDING_TRANSFER;
+    Some(Transfer {
+        id: id.into(),
+        pending_id: transfer.id,
+        amount: match transfer.flags().has(posts_nothing) {
+            true => 0.into(),
+            false => transfer.amount,
+        },
+        ..transfer
     })
 }
 

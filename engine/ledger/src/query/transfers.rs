@@ -21,6 +21,15 @@ use crate::tables::books::Books;
 use crate::tables::common_values::Wanted;
 use crate::tables::cursors::Cursor;
 
+/// Begins `find_used_ids`.
+pub(crate) fn used_ids(books: &Books) -> Box<dyn Cursor> {
+    let end = books.transfers.len();
+    crate::query::each_id(move |books, id| {
+        let is_used = books.transfers.has_before(id, end);
+        is_used.then_some(U128::new(id))
+    })
+}
+
 /// Begins `lookup_transfers`, which skips unknown ids.
 pub(crate) fn lookup(books: &Books) -> Box<dyn Cursor> {
     let (end, mut done) = (books.transfers.len(), 0);

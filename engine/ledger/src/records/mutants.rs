@@ -59,6 +59,12 @@ pub enum Mutant {
     ImportedFlagCompared,
     /// A read in slices overlooks the writes between them, and so mixes several moments.
     SlicesMixMoments,
+    /// A transfer may spend what an open intent needs.
+    IntentTakesNothing,
+    /// A transfer is judged without waiting for an intent that would pay the amount in.
+    RefusedForAnIntent,
+    /// Every group that objects to a chain uses up its event's id, and not only the first.
+    EveryObjectionSpends,
 }
 
 #[cfg(feature = "mutants")]

@@ -30,8 +30,8 @@ impl TransferRow {
 /// A group's record of a transaction that it was asked to reserve.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Record {
-    /// The index and the non-zero status of the event that failed, if the transaction was refused
-    /// or was voided before it was reserved.
+    /// The index and the non-zero status of the event that failed, if the transaction was refused,
+    /// or was voided without having reservations.
     pub(crate) refusal: Option<(u32, u32)>,
     /// The address of the group that decides the transaction's outcome.
     pub(crate) first_group: u64,
@@ -43,9 +43,27 @@ pub(crate) struct Record {
     pub(crate) gate: u64,
     pub(crate) partner: u64,
     pub(crate) groups: u16,
+    /// The hash of the group's events, if the transaction has had an intent, and otherwise 0.
+    pub(crate) events_hash: u64,
+    /// The end of the transaction's intent. It is `None` if the transaction has reservations, whose
+    /// rows tell its state.
+    pub(crate) ending: Option<Ending>,
+}
+
+/// The times that the answers about an ended intent report.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Ending {
+    /// The timestamp of the group's first event, or of the failed event's result.
+    pub(crate) timestamp: u64,
+    /// The number of nanoseconds between the timestamps of consecutive events, minus one.
+    pub(crate) skipped: u8,
 }
 
 impl Record {
+    pub(crate) const fn is_of_intent(&self) -> bool {
+        self.events_hash != 0
+    }
+
     /// The record that is assumed when a client's row already has the record's id. The group then
     /// refuses the transaction.
     pub(crate) const FOREIGN: Self = Self {
@@ -56,5 +74,7 @@ impl Record {
         gate: 0,
         partner: 0,
         groups: 0,
+        events_hash: 0,
+        ending: None,
     };
 }

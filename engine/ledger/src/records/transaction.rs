@@ -15,18 +15,23 @@
 //!
 //! - A transaction's number is its idempotency key. A repeated request returns the current state
 //!   and changes nothing.
-//! - A reservation is a pending transfer whose id is derived from that number. It never expires,
-//!   and only `resolve` ends it. Its `pending_id` is the id that the posted transfer will have, and
-//!   no other transfer can use that id in the meantime.
+//! - Without [`Context::INTENT`], or below level 5, a group stores *reservations*. A reservation is a
+//!   pending transfer whose id is derived from that number. It never expires, and only `resolve`
+//!   ends it. Its `pending_id` is the id that the posted transfer will have, and no other transfer
+//!   can use that id in the meantime.
 //! - Resolving a reserved transaction cannot fail.
 //! - A group stores `first_group` and returns it unchanged. Only coordinators and resolvers
 //!   interpret it.
 //!
-//! From level 5 on, a reservation also carries a [`Context`], and these rules apply:
+//! From level 5 on, a group answers a request with [`Context::INTENT`] by an *intent*, which holds
+//! the events without executing them. These rules then apply:
 //!
+//! - The events may have any flags, and are stored exactly as they were sent.
+//! - If an event violates a rule, the state is still "reserved", and the answer has the event's
+//!   index and status as an *objection*. Such a transaction can only be voided.
 //! - A transaction's record answers only for the events that it was created for. Other events under
 //!   the same number get [`NUMBER_TAKEN`].
-//! - If another transaction holds one of the ids, the group answers "busy" with the status
+//! - If the result depends on another open transaction, the group answers "busy" with the status
 //!   [`HELD`].
 //! - If another cluster decides, the chain's first group in the client's region is the *gate*. The
 //!   transaction can be withdrawn there ([`WITHDRAW`]) until it is delegated to the decider
@@ -87,6 +92,11 @@ pub const fn reservation_id(number: u128, event: usize) -> u128 {
 /// Returns the number of the transaction to which a reservation's id belongs.
 pub(crate) const fn number_of(reservation: u128) -> u128 {
     reservation >> NUMBER_BITS << NUMBER_BITS
+}
+
+/// Returns the index among the group's events of the event to which a reservation's id belongs.
+pub(crate) const fn place_of(reservation: u128) -> usize {
+    ((reservation - number_of(reservation)) >> EVENT_SHIFT) as usize
 }
 
 /// Returns the lower 32 bits of the number of the cluster that began a reservation's transaction.
@@ -154,10 +164,34 @@ pub struct Context {
     pub gate: U64,
     /// The address of one more group of the chain in another region, or 0.
     pub partner: U64,
-    /// 1 if this group is the gate and another cluster decides.
-    pub is_gate: U16,
+    /// A combination of [`Self::GATE`] and the constants after it.
+    pub flags: U16,
     /// The number of groups that have transfers of the chain, or 0 if it stays within one cluster.
     pub groups: U16,
+}
+
+impl Context {
+    /// This group is the gate, and another cluster decides.
+    pub const GATE: u16 = 1;
+    /// The group is in the client's region. It refuses the request until it has reached level 5,
+    /// where a group of another region would store reservations. Only such a group accepts other
+    /// flags than `linked`, because the map grants a region nothing but the right to debit.
+    pub const AT_HOME: u16 = 1 << 1;
+    /// The events are accounts.
+    pub const ACCOUNTS: u16 = 1 << 2;
+    /// The first event of the client's batch has the flag `imported`, so all events need it.
+    pub const IMPORTS: u16 = 1 << 3;
+    /// The previous part in the request comes earlier in the client's batch. If that part must
+    /// wait, this one is answered "busy" too, so that it cannot overtake it.
+    pub const FOLLOWS: u16 = 1 << 4;
+    /// The coordinator understands intents, so the group makes one if it has reached level 5.
+    pub const INTENT: u16 = 1 << 5;
+
+    /// Returns whether one of these flags is set.
+    #[must_use]
+    pub const fn has(&self, flags: u16) -> bool {
+        self.flags.get() & flags != 0
+    }
 }
 
 impl Reserve {
@@ -202,11 +236,34 @@ pub struct Resolve {
     /// For a void, the status of the event that failed.
     pub status: U32,
     /// Eight bytes with the fingerprint of the chain that the decider has posted, or zeros if it is
-    /// not given. The last four bytes are zero.
+    /// not given. The next byte has the flags, and the last three bytes are zero.
     pub reserved: [u8; 12],
 }
 
 impl Resolve {
+    /// The group records the decision, but adds the intent's rows only at the next request. Rows
+    /// can thus keep the order of the client's batch, whichever group decides each chain.
+    pub const DEFERS: u8 = 1;
+    /// The chain has failed at an event of another group, so this group's objection uses up no id.
+    pub const SPARES: u8 = 1 << 1;
+
+    /// Returns the request with exactly these flags, which only intents heed.
+    #[must_use]
+    pub const fn with_flags(mut self, flags: u8) -> Self {
+        self.reserved[8] = flags;
+        self
+    }
+
+    /// Returns the request's flags.
+    #[must_use]
+    pub const fn flags(&self) -> u8 {
+        self.reserved[8]
+    }
+
+    pub(crate) const fn has(&self, flags: u8) -> bool {
+        self.flags() & flags != 0
+    }
+
     /// Returns the request with this fingerprint set. The group then posts only if it reserved the
     /// chain with that fingerprint, and voids otherwise.
     #[must_use]
@@ -240,15 +297,16 @@ pub struct Answer {
     /// The transaction's [`State`], as a number.
     pub state: U32,
     /// The index of the event that failed. It counts the group's own events if the state is
-    /// `Refused`, and all events of the chain if it is `Void`.
+    /// `Refused` or `Reserved`, and all events of the chain if it is `Void`.
     pub event: U32,
     /// The status of the event that failed.
     pub status: U32,
     /// If the transaction was posted, the number of nanoseconds skipped between the timestamps of
-    /// the group's consecutive events. Otherwise it is zero.
+    /// the group's consecutive events. Otherwise it is zero; but see [`Self::is_deferred`].
     pub skipped: U32,
     /// If the transaction was posted, the timestamp of the group's first event. Otherwise it is the
-    /// time of the void or of this answer.
+    /// time of the void or of this answer. If an intent was voided for its objection `exists`, it
+    /// is the timestamp of the existing transfer or account.
     pub timestamp: U64,
     /// If the state is `Reserved`, the deciding group that the reservation recorded. If it is
     /// `Posted`, the chain's fingerprint, if there is one. Otherwise it is zero.
@@ -290,6 +348,18 @@ impl State {
 }
 
 impl Answer {
+    /// Returns whether the group has recorded the outcome without applying it; see
+    /// [`Resolve::DEFERS`].
+    #[must_use]
+    pub const fn is_deferred(&self) -> bool {
+        self.skipped.get() == u32::MAX
+    }
+
+    pub(crate) const fn deferred(mut self) -> Self {
+        self.skipped = U32::MAX_VALUE;
+        self
+    }
+
     pub(crate) fn new(state: State, timestamp: u64) -> Self {
         Self {
             state: (state as u32).into(),
@@ -374,11 +444,14 @@ pub const WITHDRAW: u32 = 4;
 /// decider. The results then have the gate in `first_group`.
 pub const BY_GATE: u32 = 1;
 
-/// The status of a [`State::Busy`] answer if another open transaction holds one of the ids.
+/// The status of a [`State::Busy`] answer if the result depends on another open transaction.
 pub const HELD: u32 = 1101;
 
 /// The status of a [`State::Refused`] answer if the record under this number is for other events.
 pub const NUMBER_TAKEN: u32 = 1102;
+
+/// The status of a [`State::Busy`] answer if an earlier part must wait; see [`Context::FOLLOWS`].
+pub const QUEUED: u32 = 1104;
 
 /// Parses the body of a `reserve` request into headers with their events. Returns `None` if the
 /// body is invalid.

@@ -30,6 +30,8 @@ pub(crate) struct AccountRow(pub(crate) u32);
 pub(crate) struct AccountTable {
     rows: Freezing<AccountState>,
     rows_max: usize,
+    /// The number of rows that are set aside for open intents.
+    pub(crate) kept: usize,
     index: IdIndex,
     hasher: IdHasher,
     blocks: AccountBlocks,
@@ -45,6 +47,7 @@ impl AccountTable {
         Self {
             rows: Freezing::new(),
             rows_max,
+            kept: 0,
             index: IdIndex::new(rows_max),
             hasher,
             blocks: AccountBlocks::default(),
@@ -112,7 +115,12 @@ impl AccountTable {
     }
 
     pub(crate) fn full(&self) -> bool {
-        self.rows.len() >= self.rows_max
+        !self.has_room(1)
+    }
+
+    /// Returns whether this many more accounts fit, besides the rows that are set aside.
+    pub(crate) fn has_room(&self, accounts: usize) -> bool {
+        self.rows.len() + self.kept + accounts <= self.rows_max
     }
 
     pub(crate) const fn rows_max(&self) -> usize {

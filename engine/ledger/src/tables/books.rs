@@ -35,7 +35,7 @@ pub(crate) struct Books {
     pub(crate) credit_limits: CreditLimits,
     /// Hashes ids for the indexes of all tables.
     pub(crate) hasher: IdHasher,
-    /// The open cross-group transactions, which are mostly derived from their pending transfers.
+    /// The open cross-group transactions.
     pub(crate) transactions: OpenTransactions,
     pub(crate) partners: Partners,
     /// An index of the in-memory transfers by account and user data. It is not replicated state.
@@ -52,7 +52,7 @@ impl Books {
             pendings: Pendings::new(limits.pendings_max),
             credit_limits: CreditLimits::new(),
             hasher,
-            transactions: OpenTransactions::default(),
+            transactions: OpenTransactions::new(hasher),
             partners: Partners::default(),
             blocks: FindBlocks::default(),
             has_safe_retries: false,
@@ -93,6 +93,13 @@ impl Books {
         let reservation = self.pendings.reservation(slot);
         self.accounts.fetch(reservation.debit);
         self.accounts.fetch(reservation.credit);
+    }
+
+    /// Returns the time at which the next pending transfer expires. None expires while an intent
+    /// has imported events, because the expiry's row would come before theirs.
+    pub(crate) fn next_expiry(&self) -> Option<u64> {
+        let next = self.pendings.next_expiry();
+        next.filter(|_| !self.transactions.intents.has_imports)
     }
 
     /// Indexes the transfers that a command has added.

@@ -1,20 +1,23 @@
-//! The index of a group's open cross-group transactions, derived from their reservations.
+//! The index of a group's open cross-group transactions, which have intents or reservations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::memory::id_index::IdHasher;
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::transaction::{cluster_of, is_first, number_of};
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::cursors::Parked;
+use crate::tables::intents::{Intent, Intents};
 
 /// The group's unresolved transactions.
-#[derive(Default)]
 pub(crate) struct OpenTransactions {
-    /// The timestamp of each open transaction's first reservation, keyed by transaction number.
+    pub(crate) intents: Intents,
+    /// The timestamp since which each transaction has been open, keyed by transaction number.
     pub(crate) since: BTreeMap<u128, u64>,
     /// The client-chosen ids that the open reservations will have when they are posted.
     promised: BTreeSet<u128>,
-    /// The number of open reservations, keyed by the cluster that began their transactions.
+    /// The number of reservations and of intents' events, keyed by the cluster that began their
+    /// transactions.
     counts: BTreeMap<u32, u64>,
     /// The number of open reservations that debit or credit an account, keyed by account id.
     accounts: BTreeMap<u128, u64>,
@@ -26,12 +29,28 @@ pub(crate) struct OpenTransactions {
 }
 
 impl OpenTransactions {
-    /// Returns whether an open transaction may still create a transfer with this id, by posting or
-    /// voiding a reservation.
+    pub(crate) fn new(hasher: IdHasher) -> Self {
+        Self {
+            intents: Intents::new(hasher),
+            since: BTreeMap::new(),
+            promised: BTreeSet::new(),
+            counts: BTreeMap::new(),
+            accounts: BTreeMap::new(),
+            undelegated: BTreeSet::new(),
+            parked: Parked::default(),
+        }
+    }
+
+    /// Returns whether an open transaction may still add a row with this id, or resolve the pending
+    /// transfer with this id.
     #[inline]
     pub(crate) fn has_promised(&self, id: u128) -> bool {
-        !self.promised.is_empty()
-            && (self.promised.contains(&id) || self.since.contains_key(&number_of(id)))
+        let is_reserved = || {
+            !self.promised.is_empty()
+                && (self.promised.contains(&id) || self.since.contains_key(&number_of(id)))
+        };
+        !self.is_empty()
+            && (self.intents.holds(id) || is_reserved())
             && !is_planted(Mutant::PromiseForgotten)
     }
 
@@ -45,11 +64,11 @@ impl OpenTransactions {
             && !is_planted(Mutant::ClosesDespiteReservation)
     }
 
-    /// Returns true if the outcome of one of these events depends on an open transaction.
+    /// Returns true if the outcome of one of these events depends on a reservation.
     pub(crate) fn hold(&self, events: &[Transfer]) -> bool {
         let is_held =
             |event: &Transfer| self.has_promised(event.id.get()) || self.is_closing_reserved(event);
-        !self.is_empty() && events.iter().any(is_held)
+        !self.promised.is_empty() && events.iter().any(is_held)
     }
 
     /// Returns whether no transaction is open.
@@ -57,9 +76,9 @@ impl OpenTransactions {
         self.since.is_empty()
     }
 
-    /// Returns the number of open reservations.
+    /// Returns the number of open reservations, and of events in intents.
     pub(crate) fn reservations(&self) -> usize {
-        self.promised.len()
+        self.promised.len() + self.intents.events
     }
 
     /// Returns the number of open reservations whose transactions this cluster began.
@@ -76,29 +95,52 @@ impl OpenTransactions {
             *self.accounts.entry(account.get()).or_default() += 1;
         }
         if is_first(id) {
-            let number = number_of(id);
-            self.since.insert(number, reservation.timestamp.get());
-            self.parked
-                .each(|read| read.transaction_changes(number, None));
+            self.begin(number_of(id), reservation.timestamp.get());
         }
     }
 
     pub(crate) fn remove(&mut self, reservation: &Transfer) {
         self.promised.remove(&reservation.pending_id.get());
-        let number = number_of(reservation.id.get());
+        self.end(number_of(reservation.id.get()));
+        count_down(&mut self.counts, cluster_of(reservation.id.get()), 1);
+        count_down(&mut self.accounts, reservation.debit_account_id.get(), 1);
+        count_down(&mut self.accounts, reservation.credit_account_id.get(), 1);
+    }
+
+    pub(crate) fn add_intent(&mut self, intent: Intent) {
+        let number = intent.head.number.get();
+        *self.counts.entry(cluster_of(number)).or_default() += intent.weight() as u64;
+        self.begin(number, intent.head.since.get());
+        self.intents.insert(intent);
+    }
+
+    pub(crate) fn remove_intent(&mut self, number: u128) -> Intent {
+        let intent = self
+            .intents
+            .remove(number)
+            .expect("the caller has found it");
+        count_down(&mut self.counts, cluster_of(number), intent.weight() as u64);
+        self.end(number);
+        intent
+    }
+
+    fn begin(&mut self, number: u128, since: u64) {
+        self.since.insert(number, since);
+        self.parked
+            .each(|read| read.transaction_changes(number, None));
+    }
+
+    fn end(&mut self, number: u128) {
         if let since @ Some(_) = self.since.remove(&number) {
             self.parked
                 .each(|read| read.transaction_changes(number, since));
         }
-        count_down(&mut self.counts, cluster_of(reservation.id.get()));
-        count_down(&mut self.accounts, reservation.debit_account_id.get());
-        count_down(&mut self.accounts, reservation.credit_account_id.get());
     }
 }
 
-fn count_down<K: Ord>(counts: &mut BTreeMap<K, u64>, key: K) {
+fn count_down<K: Ord>(counts: &mut BTreeMap<K, u64>, key: K, by: u64) {
     match counts.get_mut(&key) {
-        Some(count) if *count > 1 => *count -= 1,
+        Some(count) if *count > by => *count -= by,
         _ => drop(counts.remove(&key)),
     }
 }

@@ -9,8 +9,8 @@
 //! - A pending transfer is resolved once: it is posted, voided or expired. Only the rollback of a
 //!   failed chain reopens it.
 //! - A small hash index finds a slot by the transfer's id. Callers supply the hash.
-//! - A min-heap holds exactly the open transfers that have a timeout. Row numbers break ties, so
-//!   expiry is deterministic.
+//! - A min-heap holds the open transfers that have a timeout, except those that an intent resolves.
+//!   Row numbers break ties, so expiry is deterministic.
 //! - The assignment of slots depends only on the log, like everything else that a snapshot stores.
 
 use raft::state_machine::RestoreError;
@@ -114,6 +114,8 @@ pub(crate) struct Pendings {
     outcomes: ReservationOutcomes,
     open: usize,
     open_max: usize,
+    /// The number of slots that are set aside for open intents.
+    pub(crate) kept: usize,
 }
 
 impl Pendings {
@@ -128,6 +130,7 @@ impl Pendings {
             outcomes: ReservationOutcomes::default(),
             open: 0,
             open_max,
+            kept: 0,
         }
     }
 
@@ -137,12 +140,12 @@ impl Pendings {
     }
 
     pub(crate) fn full(&self) -> bool {
-        self.open >= self.open_max
+        !self.has_room(1)
     }
 
     /// Returns whether this many more pending transfers fit within the limit.
     pub(crate) fn has_room(&self, reservations: usize) -> bool {
-        self.open + reservations <= self.open_max
+        self.open + self.kept + reservations <= self.open_max
     }
 
     /// Returns the limit on open pending transfers.
@@ -194,6 +197,11 @@ impl Pendings {
     fn enter(&mut self, slot: Slot, hash: u64) {
         self.open += 1;
         self.ids.insert(hash, slot.0);
+        self.schedule(slot);
+    }
+
+    /// Adds a slot that is not in the expiry heap to it, if its transfer has a timeout.
+    pub(crate) fn schedule(&mut self, slot: Slot) {
         let place = slot.0 as usize;
         self.heap_places[place] = NEVER;
         if let Some(expires_at) = self.reserved.get(place).0.expires_at() {
@@ -328,6 +336,11 @@ impl Pendings {
         assert!(place.is_taken(), "only an open reservation resolves");
         place.next = self.free;
         self.free = slot.0;
+        self.unschedule(slot);
+    }
+
+    /// Takes a slot out of the expiry heap, so that its transfer does not expire.
+    pub(crate) fn unschedule(&mut self, slot: Slot) {
         let place = core::mem::replace(&mut self.heap_places[slot.0 as usize], NEVER);
         if place == NEVER {
             return;

@@ -221,18 +221,19 @@ impl TransferTable {
         self.runs.find(id, &id_of).or_else(|| stray().map(whole))
     }
 
+    /// Returns the number of the row that has this transfer id or spent id.
+    pub(crate) fn row_of(&self, id: u128) -> Option<TransferRow> {
+        self.find_row(id, self.hasher.hash(id), Sifted::Maybe)
+    }
+
     /// Returns the content of the row that has this transfer id or spent id.
     pub(crate) fn event_of(&self, id: u128) -> Option<RowRef<'_>> {
-        Some(
-            self.rows
-                .get(self.find_row(id, self.hasher.hash(id), Sifted::Maybe)?),
-        )
+        Some(self.rows.get(self.row_of(id)?))
     }
 
     /// Returns whether one of the first `end` rows has this transfer id or spent id.
     pub(crate) fn has_before(&self, id: u128, end: usize) -> bool {
-        let row = self.find_row(id, self.hasher.hash(id), Sifted::Maybe);
-        row.is_some_and(|row| (row.0 as usize) < end)
+        self.row_of(id).is_some_and(|row| (row.0 as usize) < end)
     }
 
     /// Returns the transaction record that is stored under this id. If another kind of row has the

@@ -294,7 +294,7 @@ impl Run {
         }
         let found: ByGroup<Transfer> = self
             .exchange
-            .look_up(operation::LOOKUP_TRANSFERS, asked)
+            .look_up(operation::LOOKUP_PAYMENT_TRANSFERS, asked)
             .await?;
         for (group, reservations) in found {
             for reservation in reservations {

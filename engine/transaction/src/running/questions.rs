@@ -21,14 +21,15 @@ pub(crate) struct Question {
 
 impl Running {
     /// Returns the sub-requests for the current step. `after` is the latest timestamp seen.
-    pub(crate) fn questions(&self, after: u64) -> Vec<Question> {
-        let contended = self.retries.as_ref().and_then(|retries| retries.contended);
-        let only = contended.filter(|at| self.parts[*at].is_open());
+    /// `is_behind` says whether an earlier chain of the request comes first in a group.
+    pub(crate) fn questions(&self, after: u64, is_behind: impl Fn(u64) -> bool) -> Vec<Question> {
+        let only = self.only();
         let polls_gate = self.is_decider_silent && self.retries.is_some();
         let question = |(at, part): (usize, &Part)| {
             let is_due = part.is_open() && !part.is_left && only.is_none_or(|only| only == at);
-            let reserve = || self.reserve(at, after);
-            let resolve = |action| self.resolve(at, action, after);
+            let reserve = || self.reserve(at, after, is_behind(part.group));
+            let defers = || self.step != Step::Follow && is_behind(part.group);
+            let resolve = |action| self.resolve(at, action, after, defers());
             match self.step {
                 Step::Reserve => (is_due && !part.is_abroad).then(reserve),
                 Step::ReserveAbroad => (is_due && part.is_abroad).then(reserve),
@@ -47,6 +48,12 @@ impl Running {
         self.parts.iter().enumerate().filter_map(question).collect()
     }
 
+    /// Returns the part that must reserve before the others, because it was contended.
+    pub(super) fn only(&self) -> Option<usize> {
+        let contended = self.retries.as_ref()?.contended;
+        contended.filter(|at| self.parts[*at].is_open())
+    }
+
     /// Returns the notifications that report the outcome to remote groups after the chain has
     /// ended. They may be lost, because a group's resolver then asks the decider.
     pub(crate) fn news(&self) -> Vec<Question> {
@@ -59,7 +66,7 @@ impl Running {
             part.is_abroad && !part.is_left && may_wait && !part.has_ended()
         });
         let told = told.filter(|(_, part)| part.group != crate::address::NOWHERE);
-        told.map(|(at, _)| self.resolve(at, self.outcome(), 0))
+        told.map(|(at, _)| self.resolve(at, self.outcome(), 0, false))
             .collect()
     }
 
@@ -68,7 +75,7 @@ impl Running {
         u32::from(self.broken.is_none())
     }
 
-    fn reserve(&self, at: usize, after: u64) -> Question {
+    fn reserve(&self, at: usize, after: u64, follows: bool) -> Question {
         let part = &self.parts[at];
         let events: Vec<Transfer> = match part.places.is_empty() {
             true => vec![decisions::event(self.number)],
@@ -85,7 +92,7 @@ impl Running {
             events: (events.len() as u32).into(),
             ..Reserve::default()
         };
-        let head = head.with_context(self.context(at));
+        let head = head.with_context(self.context(at, follows));
         Question {
             part: at,
             group: part.group,
@@ -94,15 +101,24 @@ impl Running {
         }
     }
 
-    fn context(&self, at: usize) -> Context {
+    fn context(&self, at: usize, follows: bool) -> Context {
         let mut context = Context::default();
         let Some(retries) = &self.retries else {
             return context;
         };
         context.fingerprint.set(retries.fingerprint);
-        context
-            .is_gate
-            .set((at == self.gate && self.decider != self.gate).into());
+        if at == self.gate && self.decider != self.gate {
+            context.flags |= Context::GATE;
+        }
+        if let Some(order) = self.order {
+            context.flags |= Context::INTENT;
+            if follows && !is_planted(Mutant::ChainsOvertake) {
+                context.flags |= Context::FOLLOWS;
+            }
+            if !self.parts[at].is_abroad {
+                context.flags |= Context::AT_HOME | order.flags;
+            }
+        }
         if self.across.is_some() {
             context.gate.set(self.parts[self.gate].group);
             let with_events = self.parts.iter().filter(|part| !part.places.is_empty());
@@ -122,7 +138,7 @@ impl Running {
         context
     }
 
-    fn resolve(&self, at: usize, action: u32, after: u64) -> Question {
+    fn resolve(&self, at: usize, action: u32, after: u64, defers: bool) -> Question {
         let (event, status) = self.broken.unwrap_or_default();
         let part = &self.parts[at];
         let resolve = Resolve {
@@ -133,6 +149,14 @@ impl Running {
             status: status.into(),
             ..Resolve::default()
         };
+        let mut flags = 0;
+        if defers && !part.is_abroad && !is_planted(Mutant::PostsOutOfOrder) {
+            flags |= Resolve::DEFERS;
+        }
+        if self.order.is_some() && status != 0 && part.places.binary_search(&event).is_err() {
+            flags |= Resolve::SPARES;
+        }
+        let resolve = resolve.with_flags(flags);
         Question {
             part: at,
             group: part.group,

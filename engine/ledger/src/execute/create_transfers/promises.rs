@@ -1,13 +1,15 @@
-//! The reservations of cross-group transactions (two-phase commit).
+//! The transfers of cross-group transactions (two-phase commit).
 //!
-//! They are created and resolved like other pending transfers, but their ids are derived from the
-//! transaction's number.
+//! Reservations are created and resolved like other pending transfers, but their ids are derived
+//! from the transaction's number. The transfers of an intent are stored without a second validation.
 
 use crate::execute::batch::Creation;
 use crate::execute::create_transfers::{PLACES, TransferCreation};
+use crate::execute::new_transfer::Movement;
 use crate::execute::resolution::Resolution;
+use crate::records::row::TransferRow;
 use crate::records::status::CreateTransferStatus;
-use crate::records::transfer::Transfer;
+use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::lane::Timestamps;
 use crate::tables::transfer_table::Known;
 
@@ -18,26 +20,48 @@ impl TransferCreation<'_> {
         self
     }
 
-    /// Posts or voids the reservations of a transaction, using consecutive timestamps from `times`.
-    /// This cannot fail.
-    pub(crate) fn resolve_all(&mut self, times: Timestamps) {
+    /// Returns the transfer that was stored last.
+    pub(crate) fn newest(&self) -> Transfer {
+        let transfers = &self.books.transfers;
+        transfers.row(TransferRow::new(transfers.len() - 1))
+    }
+
+    /// Executes events that were validated earlier and have their final amounts, using consecutive
+    /// timestamps from `times`. This cannot fail.
+    pub(crate) fn store_all(&mut self, times: Timestamps) {
         let events = self.events;
         for (place, event) in events.iter().enumerate() {
             self.look_ahead(place);
-            let ahead = self.ahead[place % PLACES];
-            let slot = self
-                .books
-                .pendings
-                .find(event.pending_id.get(), ahead.pending_hash);
-            let slot = slot.expect("the reservations of an open transaction are open");
-            let reservation = self.books.pendings.reservation(slot);
-            let resolution = Resolution {
-                slot,
-                reservation,
-                amount: reservation.transfer.amount.get(),
-                timestamp: times.at(place),
+            let (ahead, amount) = (self.ahead[place % PLACES], event.amount.get());
+            let timestamp = match event.flags().has(TransferFlags::IMPORTED) {
+                true => event.timestamp.get(),
+                false => times.at(place),
             };
-            self.resolve(event, &resolution, &ahead);
+            if event.flags().has(TransferFlags::RESOLVING) {
+                let pendings = &self.books.pendings;
+                let slot = pendings.find(event.pending_id.get(), ahead.pending_hash);
+                let slot = slot.expect("a transaction holds what it resolves");
+                let resolution = Resolution {
+                    slot,
+                    reservation: pendings.reservation(slot),
+                    amount,
+                    timestamp,
+                };
+                self.resolve(event, &resolution, &ahead);
+                continue;
+            }
+            let row = |id: u128, hash, guess| {
+                let row = self.books.accounts.confirm(id, hash, guess);
+                row.expect("accounts are never removed")
+            };
+            let (debit, credit) = (event.debit_account_id, event.credit_account_id);
+            let movement = Movement {
+                debit: row(debit.get(), ahead.debit_hash, ahead.debit),
+                credit: row(credit.get(), ahead.credit_hash, ahead.credit),
+                amount,
+                timestamp,
+            };
+            self.carry_out(event, &movement, ahead.id_hash);
         }
     }
 

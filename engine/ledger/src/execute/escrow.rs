@@ -1,0 +1,294 @@
+//! Decides whether an event must wait for open intents (the escrow method).
+//!
+//! An event may be executed if its result is the same whichever intents are posted, and if every
+//! intent stays executable after it. Most events are like that, even on a hot account:
+//!
+//! - On an account without a balance limit, plain and pending transfers commute.
+//! - On an account with a limit, a transfer succeeds if it fits even after all intents have taken
+//!   their amounts. It fails if it does not fit even after all have paid theirs in. Only an amount
+//!   between these bounds waits.
+//! - Balancing, closing and reopening depend on the exact state, so they need the account alone.
+
+use crate::memory::account_state::AccountState;
+use crate::memory::id_map::IdMap;
+use crate::records::account::{Account, AccountFlags};
+use crate::records::mutants::{Mutant, is_planted};
+use crate::records::transfer::{Transfer, TransferFlags};
+use crate::tables::books::Books;
+use crate::tables::intents::Claim;
+
+/// The amount from which an intent needs its accounts alone. The sum of all smaller amounts that a
+/// group can hold stays below [`TOTAL_MAX`].
+const LARGE: u128 = 1 << 94;
+/// The sum of an account's debits or credits from which intents could make it overflow.
+const TOTAL_MAX: u128 = 1 << 125;
+
+/// The way in which an event changes what a balance limit leaves available.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Effect {
+    None,
+    Takes,
+    Gives,
+    /// The event gives up to its amount, or a later post of it does.
+    MayGive,
+}
+
+/// The part of an event that concerns one of its accounts.
+struct Side {
+    account: u128,
+    amount: u128,
+    is_debit: bool,
+    is_exclusive: bool,
+    flags: TransferFlags,
+}
+
+impl Side {
+    /// Returns both sides of an event. A post or a void has those of its pending transfer, and none
+    /// if that is not open. It then fails, or follows the event that creates the pending transfer.
+    fn both(books: &Books, event: &Transfer) -> Option<[Self; 2]> {
+        use TransferFlags as F;
+        let flags = event.flags();
+        let (moved, exclusive) = match flags.has(F::RESOLVING) {
+            true => (books.open_pending(event.pending_id.get())?, F::CLOSING),
+            false => (*event, F::CLOSING | F::BALANCING),
+        };
+        let exclusive = F(moved.flags().0 & exclusive.0);
+        let side = |is_debit, account: u128, own| Self {
+            account,
+            amount: moved.amount.get(),
+            is_debit,
+            is_exclusive: exclusive.has(own),
+            flags,
+        };
+        let (debit, credit) = (moved.debit_account_id, moved.credit_account_id);
+        Some([
+            side(true, debit.get(), F::CLOSING_DEBIT | F::BALANCING_DEBIT),
+            side(false, credit.get(), F::CLOSING_CREDIT | F::BALANCING_CREDIT),
+        ])
+    }
+
+    fn effect(&self, account: &AccountState) -> Effect {
+        match limits_debits(account) {
+            None => Effect::None,
+            Some(_) if self.flags.has(TransferFlags::RESOLVING) => Effect::MayGive,
+            Some(limits_debits) if limits_debits == self.is_debit => Effect::Takes,
+            Some(_) if self.flags.has(TransferFlags::PENDING) => Effect::MayGive,
+            Some(_) => Effect::Gives,
+        }
+    }
+}
+
+/// Returns whether an account's limit is on its debits or its credits, or `None` without a limit.
+fn limits_debits(account: &AccountState) -> Option<bool> {
+    let on_debits = account
+        .flags
+        .has(AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS);
+    let on_credits = account
+        .flags
+        .has(AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS);
+    (on_debits || on_credits).then_some(on_debits)
+}
+
+/// The range of what a claimed account has available, over all outcomes of the open intents and of
+/// the events so far.
+struct Bounds {
+    low: i128,
+    high: i128,
+    /// An upper bound on the account's debits and on its credits, without the intents.
+    total: u128,
+}
+
+/// The check of a sequence of events against the open intents.
+pub(crate) struct Escrow<'a> {
+    books: &'a Books,
+    /// True if each event is reached only when all earlier ones have succeeded.
+    is_chain: bool,
+    /// True once an event may have moved an amount of [`LARGE`] or more.
+    has_large: bool,
+    bounds: IdMap<Bounds>,
+}
+
+impl<'a> Escrow<'a> {
+    /// Begins the check of a batch, whose events succeed or fail independently.
+    pub(crate) fn of_batch(books: &'a Books) -> Self {
+        Self {
+            books,
+            is_chain: false,
+            has_large: false,
+            bounds: IdMap::with_hasher(books.hasher),
+        }
+    }
+
+    /// Begins the check of events that are executed all or none.
+    pub(crate) fn of_chain(books: &'a Books) -> Self {
+        Self {
+            is_chain: true,
+            ..Self::of_batch(books)
+        }
+    }
+
+    /// Returns whether the next event must wait.
+    pub(crate) fn holds(&mut self, event: &Transfer) -> bool {
+        if self.books.transactions.intents.is_empty() {
+            return false;
+        }
+        if self.books.holds_ids(event) {
+            return true;
+        }
+        let Some(sides) = Side::both(self.books, event) else {
+            return false;
+        };
+        let amount = self.most_moved(&sides);
+        sides.iter().any(|side| self.holds_side(side, amount))
+    }
+
+    /// Returns an upper bound on the amount that an event moves. A balancing transfer usually asks
+    /// for the largest possible amount, but can move only what its account has received.
+    fn most_moved(&mut self, [debit, credit]: &[Side; 2]) -> u128 {
+        let is_small = |side: &Side, flag| {
+            let is_small = |account: &AccountState| total(account) < LARGE;
+            side.flags.has(flag) && self.books.account(side.account).is_none_or(is_small)
+        };
+        let is_bounded = !self.has_large
+            && (is_small(debit, TransferFlags::BALANCING_DEBIT)
+                || is_small(credit, TransferFlags::BALANCING_CREDIT));
+        if is_bounded {
+            return debit.amount.min(LARGE << 14);
+        }
+        self.has_large |= debit.amount >= LARGE;
+        debit.amount
+    }
+
+    fn holds_side(&mut self, side: &Side, amount: u128) -> bool {
+        let books = self.books;
+        let Some(claim) = books.transactions.intents.claim(side.account) else {
+            return false;
+        };
+        let is_alone = claim.exclusive > 0 || side.is_exclusive;
+        if is_alone && !is_planted(Mutant::ClosesDespiteReservation) {
+            return true;
+        }
+        let Some(account) = books.account(side.account) else {
+            return true;
+        };
+        let bounds = self.bounds.entry(side.account);
+        let bounds = bounds.or_insert_with(|| Bounds::of(books, account, claim));
+        bounds.total = bounds.total.saturating_add(amount);
+        if bounds.total >= TOTAL_MAX {
+            return true;
+        }
+        let (amount, certain) = (amount as i128, i128::from(self.is_chain) * amount as i128);
+        let (to_low, to_high) = match side.effect(account) {
+            Effect::None => (0, 0),
+            Effect::Gives => (certain, amount),
+            Effect::MayGive => (0, amount),
+            Effect::Takes if amount <= bounds.low => (-amount, -certain),
+            Effect::Takes if is_planted(Mutant::RefusedForAnIntent) => (0, 0),
+            Effect::Takes => return amount <= bounds.high && (claim.taken, claim.given) != (0, 0),
+        };
+        (bounds.low, bounds.high) = (bounds.low + to_low, bounds.high + to_high);
+        false
+    }
+}
+
+fn total(account: &AccountState) -> u128 {
+    let debits = account.debits_pending + account.debits_posted;
+    debits.max(account.credits_pending + account.credits_posted)
+}
+
+impl Bounds {
+    fn of(books: &Books, account: &AccountState, claim: &Claim) -> Self {
+        let (posted, used) = match limits_debits(account) {
+            Some(true) => (
+                account.credits_posted,
+                account.debits_pending + account.debits_posted,
+            ),
+            _ => (
+                account.debits_posted,
+                account.credits_pending + account.credits_posted,
+            ),
+        };
+        let limit = books.credit_limits.of(account).map_or(0, |one| one.amount);
+        // Larger values need no precision, because an event that comes near them waits anyway.
+        let signed = |value: u128| value.min(TOTAL_MAX) as i128;
+        let available = signed(posted.saturating_add(limit)) - signed(used);
+        let taken = match is_planted(Mutant::IntentTakesNothing) {
+            true => 0,
+            false => signed(claim.taken),
+        };
+        Self {
+            low: available - taken,
+            high: available + signed(claim.given),
+            total: total(account),
+        }
+    }
+}
+
+impl Books {
+    fn account(&self, id: u128) -> Option<&AccountState> {
+        Some(self.accounts.row(self.accounts.find(id)?))
+    }
+
+    fn open_pending(&self, id: u128) -> Option<Transfer> {
+        let slot = self.pendings.find(id, self.hasher.hash(id))?;
+        Some(self.pendings.reservation(slot).transfer)
+    }
+
+    /// Returns whether an open transaction holds an event's id or its pending transfer, or the
+    /// whole group.
+    pub(crate) fn holds_ids(&self, event: &Transfer) -> bool {
+        let (open, is_resolving) = (
+            &self.transactions,
+            event.flags().has(TransferFlags::RESOLVING),
+        );
+        open.intents.has_imports
+            || open.has_promised(event.id.get())
+            || is_resolving && open.intents.holds(event.pending_id.get())
+    }
+
+    /// Returns whether the creation of this account must wait for an intent.
+    pub(crate) fn holds_account(&self, event: &Account) -> bool {
+        let intents = &self.transactions.intents;
+        // An existing account is compared with the event, and an intent may close or reopen it.
+        let claim = intents.claim(event.id.get());
+        intents.has_imports || claim.is_some_and(|claim| claim.exclusive > 0)
+    }
+
+    /// Returns the indexes of a batch's events that must wait for intents, in ascending order.
+    pub(crate) fn held_places(&self, events: &[Transfer]) -> Vec<usize> {
+        if self.transactions.intents.is_empty() {
+            return Vec::new();
+        }
+        let mut escrow = Escrow::of_batch(self);
+        let places = 0..events.len();
+        places.filter(|at| escrow.holds(&events[*at])).collect()
+    }
+
+    /// Returns the claims of validated transfers. They depend only on what an intent keeps
+    /// unchanged, so a replica that restores a snapshot arrives at the same claims.
+    pub(crate) fn claims_of(&self, events: &[Transfer]) -> Vec<(u128, Claim)> {
+        let mut claims: IdMap<(Claim, i128)> = IdMap::with_hasher(self.hasher);
+        let sides = events.iter().filter_map(|event| Side::both(self, event));
+        for side in sides.flatten() {
+            let (claim, net) = claims.entry(side.account).or_default();
+            claim.intents = 1;
+            if side.is_exclusive || side.amount >= LARGE {
+                claim.exclusive = 1;
+                continue;
+            }
+            let account = self.account(side.account);
+            match account.map_or(Effect::None, |account| side.effect(account)) {
+                Effect::None => {}
+                Effect::Takes => *net += side.amount as i128,
+                Effect::Gives => {
+                    *net -= side.amount as i128;
+                    claim.given += side.amount;
+                }
+                Effect::MayGive => claim.given += side.amount,
+            }
+            claim.taken = claim.taken.max((*net).max(0) as u128);
+        }
+        let claims = claims.into_iter();
+        claims.map(|(id, (claim, _))| (id, claim)).collect()
+    }
+}

@@ -1,0 +1,382 @@
+//! The participant's side of two-phase commit from level 5 on, in which a group keeps its events as
+//! an intent until the transaction is decided.
+//!
+//! - A group validates the events by executing them and rolling them back, so all flags mean what
+//!   they mean in one group. If the result could depend on another intent, it answers "busy".
+//! - An event that violates a rule makes an intent too, which *objects*. Only the coordinator knows
+//!   which objection is the chain's first, and only that one may use up an id.
+//! - A post stores the events as ordinary rows, followed by the transaction's record. It cannot
+//!   fail, because the intent has set table capacity aside and other writes have respected it.
+
+use xxhash_rust::xxh3::xxh3_64;
+use zerocopy::little_endian::U32;
+use zerocopy::{IntoBytes, transmute};
+
+use crate::execute::batch::{self, Outcome};
+use crate::execute::create_accounts::AccountCreation;
+use crate::execute::create_transfers::TransferCreation;
+use crate::execute::escrow::Escrow;
+use crate::execute::transactions::{Transacting, differ};
+use crate::memory::account_state::AccountState;
+use crate::records::account::Account;
+use crate::records::mutants::{Mutant, is_planted};
+use crate::records::row::{Ending, Record};
+use crate::records::status::{CreateAccountStatus, CreateTransferStatus};
+use crate::records::transaction::{Answer, Context, HELD, Reserve, Resolve, State, TELL};
+use crate::records::transfer::{Transfer, TransferFlags};
+use crate::tables::books::Books;
+use crate::tables::digest::Digest;
+use crate::tables::intents::{Claim, Decision, Intent, IntentHead};
+
+/// The first event of a part that violates a rule: its index and its result.
+type Objection = (usize, Outcome<u32>);
+
+/// The rows that an intent sets aside in the tables of accounts, transfers and pending transfers.
+fn rows_for(context: &Context, events: &[Transfer]) -> [usize; 3] {
+    if context.has(Context::ACCOUNTS) {
+        return [events.len(), 1, 0];
+    }
+    let is_pending = |event: &&Transfer| event.flags().has(TransferFlags::PENDING);
+    [
+        0,
+        events.len() + 1,
+        events.iter().filter(is_pending).count(),
+    ]
+}
+
+/// Returns the hash of a group's events, which is never 0.
+pub(super) fn hash_of(events: &[Transfer]) -> u64 {
+    xxh3_64(events.as_bytes()).max(1)
+}
+
+fn as_accounts(events: &[Transfer]) -> impl Iterator<Item = Account> {
+    events.iter().map(|event| transmute!(*event))
+}
+
+impl Transacting<'_> {
+    /// Makes an intent for events whose transaction this group does not know yet.
+    pub(super) fn intend(&mut self, asked: &Reserve, own: &[Transfer]) -> Answer {
+        let (context, number, now) = (asked.context(), asked.number.get(), self.at.first);
+        let held = Answer::new(State::Busy, now).because(0, HELD);
+        if self.must_wait(number, &context, own) {
+            return held;
+        }
+        if !self.has_room(&context, own) {
+            return self.without_room(number, &context, own);
+        }
+        let (mut events, objection) = self.rehearse(number, &context, own);
+        if !context.has(Context::ACCOUNTS) {
+            let failed = objection.map(|(place, _)| &own[place]);
+            let mut escrow = Escrow::of_chain(self.books);
+            if events.iter().chain(failed).any(|event| escrow.holds(event)) {
+                return held;
+            }
+        }
+        let mut head = IntentHead {
+            number: asked.number,
+            since: now.into(),
+            first_group: asked.first_group,
+            context,
+            events: asked.events,
+            events_hash: hash_of(own).into(),
+            ..IntentHead::default()
+        };
+        if let Some((place, outcome)) = objection {
+            head.objection = [place as u32, outcome.status].map(U32::new);
+            let (exists, spends) = kind_of(&context, outcome.status);
+            head.existing
+                .set(if exists { outcome.timestamp } else { 0 });
+            events = Vec::from_iter(spends.then_some(own[place]));
+        }
+        head.held.set(events.len() as u32);
+        if context.has(Context::GATE) {
+            self.books.transactions.undelegated.insert(number);
+        }
+        self.books.open_intent(head, events);
+        self.at = self.at.after(1);
+        head.answer(now)
+    }
+
+    /// Returns whether another transaction holds something that the validation itself would touch.
+    fn must_wait(&self, number: u128, context: &Context, own: &[Transfer]) -> bool {
+        let (books, open) = (&*self.books, &self.books.transactions);
+        if open.is_empty() {
+            return false;
+        }
+        let is_held = match context.has(Context::ACCOUNTS) {
+            true => as_accounts(own).any(|event| books.holds_account(&event)),
+            false => {
+                let is_held = |event| books.holds_ids(event) || open.is_closing_reserved(event);
+                own.iter().any(is_held)
+            }
+        };
+        is_held || context.has(Context::IMPORTS) || open.has_promised(number)
+    }
+
+    fn has_room(&self, context: &Context, own: &[Transfer]) -> bool {
+        let (books, open) = (&*self.books, &self.books.transactions);
+        let [accounts, transfers, pendings] = rows_for(context, own);
+        (open.is_empty() || open.reservations() + own.len() <= books.reservations_max())
+            && books.accounts.has_room(accounts)
+            && books.transfers.has_room(transfers)
+            && books.pendings.has_room(pendings)
+    }
+
+    /// Returns the answer if a table is full. A retry of a chain that was posted needs no capacity,
+    /// and its refusal needs no record, because the id stays taken.
+    fn without_room(&mut self, number: u128, context: &Context, own: &[Transfer]) -> Answer {
+        let (id, now) = (own[0].id.get(), self.at.first);
+        let exists = match context.has(Context::ACCOUNTS) {
+            true => self.books.accounts.find(id).is_some(),
+            false => self.books.transfers.find_transfer(id).is_some(),
+        };
+        let objection = exists.then(|| self.rehearse(number, context, &own[..1]).1);
+        match objection.flatten() {
+            Some((_, failed)) => {
+                Answer::new(State::Refused, failed.timestamp).because(0, failed.status)
+            }
+            None => Answer::new(State::Busy, now),
+        }
+    }
+
+    /// Executes the events and rolls them back. Returns those that succeeded as they would be
+    /// stored, and the first that failed.
+    fn rehearse(
+        &mut self,
+        number: u128,
+        context: &Context,
+        own: &[Transfer],
+    ) -> (Vec<Transfer>, Option<Objection>) {
+        let (imports, digest) = (context.has(Context::IMPORTS), &mut Digest::default());
+        if context.has(Context::ACCOUNTS) {
+            let events: Vec<Account> = as_accounts(own).collect();
+            let mut creation = AccountCreation {
+                books: self.books,
+                digest,
+                chain: None,
+            };
+            let objection = batch::rehearse(&mut creation, &events, self.at, imports, |_| {});
+            return (own.to_vec(), objection);
+        }
+        let misfit = own.iter().enumerate().find_map(|(place, event)| {
+            let (status, timestamp) = (misfit(number, context, event)?.number(), self.at.first);
+            Some((place, Outcome { status, timestamp }))
+        });
+        let own = &own[..misfit.map_or(own.len(), |(place, _)| place)];
+        let mut stored = Vec::with_capacity(own.len());
+        let mut creation = TransferCreation::new(self.books, digest, self.undo_log, own);
+        let objection = batch::rehearse(&mut creation, own, self.at, imports, |creation| {
+            stored.push(creation.newest());
+        });
+        (stored, objection.or(misfit))
+    }
+
+    /// Executes a resolve request for a transaction that has an open intent.
+    pub(super) fn resolve_intent(&mut self, asked: &Resolve, mut head: IntentHead) -> Answer {
+        let (number, action, now) = (head.number.get(), asked.posts.get(), self.at.first);
+        if action == TELL || !self.may_end(number, action) {
+            return head.answer(now);
+        }
+        let decision = head.decision().unwrap_or_else(|| head.decide(asked));
+        // A void that adds no visible row cannot disturb the order of a request's events.
+        if asked.has(Resolve::DEFERS) && decision != Decision::Void {
+            let intent = self.books.transactions.intents.get_mut(number);
+            intent.expect("the caller has found it").head = head;
+            self.at = self.at.after(1);
+            return head.answer(now);
+        }
+        let events = self.books.close_intent(number).events;
+        let mut record = head.record();
+        let mut ending = Ending {
+            timestamp: now,
+            skipped: (self.at.at(1) - now - 1) as u8,
+        };
+        if decision == Decision::Post {
+            self.post(&head, &events);
+        } else {
+            record.refusal = Some((head.reason[0].get(), head.reason[1].get()));
+            ending.timestamp = head.timestamp(now);
+        }
+        if decision == Decision::VoidAndSpend {
+            let id = events[0].id.get();
+            (self.books.transfers).spend(id, self.books.hasher.hash(id), None);
+        }
+        self.at = self.at.after(events.len().max(1));
+        record.ending = Some(ending);
+        self.note(number, record);
+        record.answer(ending)
+    }
+
+    fn post(&mut self, head: &IntentHead, events: &[Transfer]) {
+        if head.context.has(Context::ACCOUNTS) {
+            for (place, event) in as_accounts(events).enumerate() {
+                let timestamp = match head.context.has(Context::IMPORTS) {
+                    true => event.timestamp.get(),
+                    false => self.at.at(place),
+                };
+                let account = AccountState::open(&event, timestamp);
+                self.digest.touched(&account);
+                self.books.accounts.push(account);
+            }
+            return;
+        }
+        TransferCreation::new(self.books, self.digest, self.undo_log, events).store_all(self.at);
+        let (number, context) = (head.number.get(), &head.context);
+        for partner in [head.first_group, context.gate, context.partner] {
+            (self.books.partners).posted(partner.get(), number, self.at.first);
+        }
+    }
+}
+
+/// Returns the status of a transfer that would be valid outside of a transaction.
+fn misfit(number: u128, context: &Context, event: &Transfer) -> Option<CreateTransferStatus> {
+    let has_flags = event.flags().has(TransferFlags(!TransferFlags::LINKED.0));
+    if has_flags && !context.has(Context::AT_HOME) {
+        return Some(CreateTransferStatus::FlagsAreMutuallyExclusive);
+    }
+    // The transaction's record needs this id.
+    (event.id.get() == number).then_some(CreateTransferStatus::IdAlreadyFailed)
+}
+
+/// Returns whether a status is `exists`, and whether it uses up its event's id.
+fn kind_of(context: &Context, status: u32) -> (bool, bool) {
+    if context.has(Context::ACCOUNTS) {
+        return (status == CreateAccountStatus::Exists.number(), false);
+    }
+    let spends = CreateTransferStatus::from_number(status).is_some_and(|one| one.spends_id());
+    (status == CreateTransferStatus::Exists.number(), spends)
+}
+
+impl IntentHead {
+    /// Records the decision that follows from a request to post, void or withdraw.
+    fn decide(&mut self, asked: &Resolve) -> Decision {
+        let is_blamed = !asked.has(Resolve::SPARES) || is_planted(Mutant::EveryObjectionSpends);
+        let spends = self.objects() && self.held != 0 && asked.status == self.objection[1];
+        // If the fingerprints differ, the decider has posted a different chain under this number.
+        let is_other = differ(asked.fingerprint(), self.context.fingerprint.get());
+        let expired = CreateTransferStatus::PendingTransferExpired.number();
+        let given = [asked.event.get(), asked.status.get().max(1)];
+        let (decision, reason) = match asked.posts.get() {
+            1 if is_other => (Decision::Void, [0, expired]),
+            1 if self.objects() => (Decision::Void, [0, self.objection[1].get()]),
+            1 => (Decision::Post, [0, 0]),
+            _ if spends && is_blamed => (Decision::VoidAndSpend, given),
+            _ => (Decision::Void, given),
+        };
+        (self.decision, self.reason) = ((decision as u32).into(), reason.map(U32::new));
+        decision
+    }
+
+    /// Returns the timestamp for the result of the failed event.
+    fn timestamp(&self, now: u64) -> u64 {
+        let is_reported = self.existing != 0 && self.reason[1] == self.objection[1];
+        if is_reported {
+            self.existing.get()
+        } else {
+            now
+        }
+    }
+
+    /// Returns the state of the open intent, as an answer at the time `now`.
+    pub(crate) fn answer(&self, now: u64) -> Answer {
+        let (state, [event, status], first_group) = match self.decision() {
+            None => (State::Reserved, self.objection, self.first_group),
+            Some(Decision::Post) => (State::Posted, self.reason, self.context.fingerprint),
+            Some(_) => (State::Void, self.reason, 0.into()),
+        };
+        let answer = Answer {
+            first_group,
+            ..Answer::new(state, now).because(event.get(), status.get())
+        };
+        match state {
+            State::Reserved => answer,
+            _ => answer.deferred(),
+        }
+    }
+}
+
+impl Record {
+    /// Returns the state of a transaction whose intent has ended.
+    pub(crate) fn answer(&self, ending: Ending) -> Answer {
+        match self.refusal {
+            Some((event, status)) => {
+                Answer::new(State::Void, ending.timestamp).because(event, status)
+            }
+            None if is_planted(Mutant::PostForgotten) => {
+                Answer::new(State::Void, ending.timestamp).because(0, 1)
+            }
+            None => Answer {
+                first_group: self.fingerprint.into(),
+                skipped: u32::from(ending.skipped).into(),
+                ..Answer::new(State::Posted, ending.timestamp)
+            },
+        }
+    }
+}
+
+impl Books {
+    /// Enters an intent into the tables, and holds everything that its post will need.
+    pub(crate) fn open_intent(&mut self, head: IntentHead, events: Vec<Transfer>) {
+        let mut intent = Intent {
+            head,
+            events,
+            claims: Vec::new(),
+        };
+        let alone = Claim {
+            intents: 1,
+            exclusive: 1,
+            ..Claim::default()
+        };
+        intent.claims = match head.context.has(Context::ACCOUNTS) {
+            true => Vec::from_iter(intent.events.iter().map(|event| (event.id.get(), alone))),
+            false => self.claims_of(intent.transfers()),
+        };
+        let [accounts, transfers, pendings] = rows_for(&head.context, &intent.events);
+        self.accounts.kept += accounts;
+        self.transfers.keep(transfers);
+        self.pendings.kept += pendings;
+        self.suspend_expiries(&intent, true);
+        self.transactions.add_intent(intent);
+    }
+
+    fn close_intent(&mut self, number: u128) -> Intent {
+        let intent = self.transactions.remove_intent(number);
+        let [accounts, transfers, pendings] = rows_for(&intent.head.context, &intent.events);
+        self.accounts.kept -= accounts;
+        self.transfers.let_go(transfers);
+        self.pendings.kept -= pendings;
+        self.suspend_expiries(&intent, false);
+        intent
+    }
+
+    /// Stops or resumes the expiry of the pending transfers that an intent resolves.
+    fn suspend_expiries(&mut self, intent: &Intent, is_suspended: bool) {
+        let ids = intent.transfers().iter().map(|one| one.pending_id.get());
+        for id in ids.filter(|id| *id != 0) {
+            match self.pendings.find(id, self.hasher.hash(id)) {
+                Some(slot) if is_suspended => self.pendings.unschedule(slot),
+                Some(slot) => self.pendings.schedule(slot),
+                None => {}
+            }
+        }
+    }
+
+    /// Returns whether an intent from a snapshot can be posted without breaking a table.
+    pub(crate) fn is_sound(&self, head: &IntentHead, events: &[Transfer]) -> bool {
+        let spends = head.decision() == Some(Decision::VoidAndSpend);
+        let is_new = |id: u128| self.transfers.find(id).is_none() && id != 0;
+        let is_known = |id: u128| self.accounts.find(id).is_some();
+        let is_valid = |event: &Transfer| match head.context.has(Context::ACCOUNTS) {
+            true => !is_known(event.id.get()),
+            false if head.objects() => is_new(event.id.get()),
+            false => {
+                let accounts = [event.debit_account_id, event.credit_account_id];
+                is_new(event.id.get()) && accounts.iter().all(|id| is_known(id.get()))
+            }
+        };
+        is_new(head.number.get())
+            && !self.transactions.has_promised(head.number.get())
+            && (!spends || events.len() == 1)
+            && events.iter().all(is_valid)
+    }
+}

@@ -1,0 +1,213 @@
+//! The table of intents, which are this group's parts of open transactions from level 5 on.
+//!
+//! An intent holds events that were validated but not executed. It changes no balance and adds no
+//! row, so no read sees it. It keeps its events executable by holding their ids and by *claims* on
+//! their accounts, which other writes must respect ([`crate::execute::escrow`]).
+
+use zerocopy::little_endian::{U32, U64, U128};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use crate::memory::id_index::IdHasher;
+use crate::memory::id_map::IdMap;
+use crate::records::row::Record;
+use crate::records::transaction::Context;
+use crate::records::transfer::Transfer;
+
+/// The facts about an intent. A snapshot stores them as they are, followed by the intent's events.
+#[derive(Clone, Copy, Debug, Default, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct IntentHead {
+    pub(crate) number: U128,
+    /// The timestamp at which the intent was made.
+    pub(crate) since: U64,
+    /// The address of the group that decides the transaction's outcome.
+    pub(crate) first_group: U64,
+    pub(crate) context: Context,
+    /// The number of events that the request had for this group.
+    pub(crate) events: U32,
+    /// The hash of those events.
+    pub(crate) events_hash: U64,
+    /// The number of events that the intent holds. If it objects, it holds only the failed event,
+    /// and only if that failure would use up the id.
+    pub(crate) held: U32,
+    /// The index and the status of the first event that violates a rule, or zeros.
+    pub(crate) objection: [U32; 2],
+    /// The timestamp of the existing transfer or account, if the objection is `exists`.
+    pub(crate) existing: U64,
+    /// A [`Decision`] that waits to be applied, as a number, or 0.
+    pub(crate) decision: U32,
+    /// The chain's failed event and its status, if that decision is a void.
+    pub(crate) reason: [U32; 2],
+    pub(crate) reserved: [u8; 24],
+}
+
+const _: () = assert!(size_of::<IntentHead>() == size_of::<Transfer>());
+
+/// The way in which an intent ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u32)]
+pub(crate) enum Decision {
+    Post = 1,
+    Void = 2,
+    /// The chain has failed at this intent's objection, which uses up the failed event's id.
+    VoidAndSpend = 3,
+}
+
+impl IntentHead {
+    pub(crate) fn objects(&self) -> bool {
+        self.objection[1] != 0
+    }
+
+    pub(crate) fn decision(&self) -> Option<Decision> {
+        let all = [Decision::Post, Decision::Void, Decision::VoidAndSpend];
+        all.into_iter()
+            .find(|one| *one as u32 == self.decision.get())
+    }
+
+    /// Returns the fields that the transaction's record will have, without its outcome.
+    pub(crate) fn record(&self) -> Record {
+        Record {
+            first_group: self.first_group.get(),
+            events: self.events.get(),
+            fingerprint: self.context.fingerprint.get(),
+            gate: self.context.gate.get(),
+            partner: self.context.partner.get(),
+            groups: self.context.groups.get(),
+            events_hash: self.events_hash.get(),
+            ..Record::default()
+        }
+    }
+}
+
+/// The effects that open intents may have on one account.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Claim {
+    /// The number of intents that name the account.
+    pub(crate) intents: u32,
+    /// The number of those that need the account to stay exactly as it is.
+    pub(crate) exclusive: u32,
+    /// The most by which they can lower what the account's balance limit leaves available.
+    pub(crate) taken: u128,
+    /// The most by which they can raise that amount.
+    pub(crate) given: u128,
+}
+
+/// An open part of a transaction.
+pub(crate) struct Intent {
+    pub(crate) head: IntentHead,
+    /// The events as they will be stored, apart from their timestamps. Accounts have the same size,
+    /// and are kept in this form too.
+    pub(crate) events: Vec<Transfer>,
+    pub(crate) claims: Vec<(u128, Claim)>,
+}
+
+/// The open intents of a group.
+pub(crate) struct Intents {
+    open: IdMap<Intent>,
+    /// The ids that no other event may take or resolve.
+    ids: IdMap<()>,
+    claims: IdMap<Claim>,
+    /// The sum of the intents' weights.
+    pub(crate) events: usize,
+    /// True while an intent has imported events. Their timestamps are in the past, so no other row
+    /// may be added before them.
+    pub(crate) has_imports: bool,
+}
+
+impl Intents {
+    pub(crate) fn new(hasher: IdHasher) -> Self {
+        Self {
+            open: IdMap::with_hasher(hasher),
+            ids: IdMap::with_hasher(hasher),
+            claims: IdMap::with_hasher(hasher),
+            events: 0,
+            has_imports: false,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    pub(crate) fn get(&self, number: u128) -> Option<&Intent> {
+        self.open.get(&number)
+    }
+
+    pub(crate) fn get_mut(&mut self, number: u128) -> Option<&mut Intent> {
+        self.open.get_mut(&number)
+    }
+
+    #[inline]
+    pub(crate) fn holds(&self, id: u128) -> bool {
+        !self.is_empty() && self.ids.contains_key(&id)
+    }
+
+    pub(crate) fn claim(&self, account: u128) -> Option<&Claim> {
+        self.claims.get(&account)
+    }
+
+    pub(crate) fn insert(&mut self, intent: Intent) {
+        self.ids.extend(intent.ids().map(|id| (id, ())));
+        for (account, own) in &intent.claims {
+            let claim = self.claims.entry(*account).or_default();
+            claim.intents += own.intents;
+            claim.exclusive += own.exclusive;
+            claim.taken += own.taken;
+            claim.given += own.given;
+        }
+        self.events += intent.weight();
+        self.has_imports |= intent.imports();
+        self.open.insert(intent.head.number.get(), intent);
+    }
+
+    pub(crate) fn remove(&mut self, number: u128) -> Option<Intent> {
+        let intent = self.open.remove(&number)?;
+        for id in intent.ids() {
+            self.ids.remove(&id);
+        }
+        for (account, own) in &intent.claims {
+            let claim = self.claims.get_mut(account).expect("it was inserted");
+            claim.intents -= own.intents;
+            claim.exclusive -= own.exclusive;
+            claim.taken -= own.taken;
+            claim.given -= own.given;
+            if claim.intents == 0 {
+                self.claims.remove(account);
+            }
+        }
+        self.events -= intent.weight();
+        self.has_imports &= !intent.imports();
+        Some(intent)
+    }
+}
+
+impl Intent {
+    /// Returns the transfers that a post would store.
+    pub(crate) fn transfers(&self) -> &[Transfer] {
+        match self.head.objects() || self.head.context.has(Context::ACCOUNTS) {
+            true => &[],
+            false => &self.events,
+        }
+    }
+
+    /// Returns the number of reservations as which the intent counts against the limits.
+    pub(crate) fn weight(&self) -> usize {
+        self.events.len().max(1)
+    }
+
+    fn imports(&self) -> bool {
+        !self.head.objects() && self.head.context.has(Context::IMPORTS)
+    }
+
+    /// Returns the ids of the rows that the intent may add, and of the pending transfers that it
+    /// resolves.
+    fn ids(&self) -> impl Iterator<Item = u128> {
+        let has_transfers = !self.head.context.has(Context::ACCOUNTS);
+        let own = self.events.iter().filter(move |_| has_transfers);
+        let pendings = self.transfers().iter().map(|event| event.pending_id);
+        let ids = own.map(|event| event.id).chain(pendings);
+        let ids = ids.chain([self.head.number]).map(U128::get);
+        ids.filter(|id| *id != 0)
+    }
+}

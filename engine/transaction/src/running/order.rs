@@ -1,0 +1,121 @@
+//! The state and the steps that a chain needs to keep its place in its request.
+
+use ledger::status::CreateTransferStatus;
+use ledger::transaction::Context;
+
+use crate::part::Part;
+use crate::running::{GIVEN_UP, RESTARTED, Reason, Running, Step};
+
+/// A chain's relation to the other chains of its request.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Order {
+    /// The flags of [`Context`] that describe the chain's events.
+    pub(crate) flags: u16,
+    /// True if the events are those of all chains of the request.
+    pub(crate) is_trial: bool,
+    /// True if the chain's last event has the flag `linked`, which no group is asked about.
+    pub(crate) is_open_ended: bool,
+    /// True if all earlier chains have ended, so that the chain can only wait for other requests.
+    pub(crate) is_first: bool,
+    /// True if a group has answered the last request to reserve with "busy".
+    pub(crate) is_blocked: bool,
+}
+
+impl Order {
+    /// Returns the state for the chain's next attempt.
+    pub(super) const fn renewed(self) -> Self {
+        Self {
+            is_blocked: false,
+            ..self
+        }
+    }
+}
+
+impl Running {
+    /// Makes the chain ask for intents, and take several attempts.
+    pub(crate) fn in_order(mut self, order: Order) -> Self {
+        self.allow_retries();
+        self.order = Some(order);
+        self
+    }
+
+    pub(crate) const fn step(&self) -> Step {
+        self.step
+    }
+
+    pub(crate) fn is_posted(&self) -> bool {
+        self.is_done() && self.broken.is_none()
+    }
+
+    /// Returns whether the attempt is as it was before its first request.
+    pub(crate) fn is_untouched(&self) -> bool {
+        !self.is_blocked() && self.parts.iter().all(|part| part.answer.is_none())
+    }
+
+    pub(super) fn is_trial(&self) -> bool {
+        self.order.is_some_and(|order| order.is_trial)
+    }
+
+    pub(super) fn imports(&self) -> bool {
+        (self.order).is_some_and(|order| order.flags & Context::IMPORTS != 0)
+    }
+
+    /// Returns the failure of the last event, if the chain is not closed.
+    pub(super) fn open_end(&self) -> Option<Reason> {
+        let status = CreateTransferStatus::LinkedEventChainOpen.number();
+        let is_open_ended = self.order.is_some_and(|order| order.is_open_ended);
+        is_open_ended.then_some((self.events.len() - 1, status))
+    }
+
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.is_reserving() && self.order.is_some_and(|order| order.is_blocked)
+    }
+
+    /// Returns whether the chain takes as many attempts as it needs. Within a cluster, an attempt
+    /// that a resolver has ended lacked nothing but time.
+    pub(super) const fn persists(&self) -> bool {
+        self.order.is_some() && self.across.is_none()
+    }
+
+    /// Returns whether an attempt that is voided with this status is followed by another.
+    pub(super) const fn restarts_at(&self, status: u32) -> bool {
+        status == RESTARTED || status == GIVEN_UP && self.persists()
+    }
+
+    /// Returns whether later chains must wait until this attempt has reserved everywhere or ended.
+    pub(crate) fn bars_later_chains(&self) -> bool {
+        let restarts = self
+            .broken
+            .is_some_and(|(_, status)| self.restarts_at(status));
+        !self.is_done() && (restarts || self.step == Step::Reserve && self.only().is_some())
+    }
+
+    /// Prepares the chain for a round in which it is asked about.
+    pub(crate) fn unblock(&mut self, is_first: bool) {
+        if let Some(order) = &mut self.order {
+            (order.is_blocked, order.is_first) = (false, is_first);
+        }
+    }
+
+    /// Returns the local groups in which the chain has not ended.
+    pub(crate) fn unfinished_groups(&self) -> impl Iterator<Item = (usize, u64)> {
+        let parts = self.parts.iter().enumerate();
+        let open = parts.filter(|(_, part)| part.is_followed() && !part.has_ended());
+        open.map(|(at, part)| (at, part.group))
+    }
+
+    /// Ends an attempt that holds intents but has no outcome yet, so that it holds nothing while an
+    /// earlier chain waits. Returns whether the attempt has anything left to release.
+    pub(crate) fn step_back(&mut self) -> bool {
+        let holds = self.step == Step::Gate || self.parts.iter().any(Part::is_reserved);
+        if self.step >= Step::Follow || !holds {
+            return self.step == Step::Follow;
+        }
+        self.broken = Some((0, RESTARTED));
+        if self.is_reserving() {
+            let step = self.after_reserving();
+            self.enter(step);
+        }
+        true
+    }
+}

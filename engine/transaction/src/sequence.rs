@@ -1,0 +1,333 @@
+//! The coordinator from level 5 on, which gives a request's chains the results that they have when
+//! one group executes them in order.
+//!
+//! 1. **Trial.** All events first run as one transaction, as if they were a single chain. If none
+//!    fails, that takes three round trips, however the chains depend on each other.
+//! 2. **Chain by chain.** Otherwise each chain is a transaction. Every group gets its parts in the
+//!    order of the request, and stops at the first one whose result depends on an open intent. The
+//!    chains before that one are decided together, and the others are then sent again.
+//!
+//! - All chains of a round are at the same step, and a group gets one request in a round. It
+//!   therefore stores its rows in the order of the request.
+//! - A chain that waits for another request makes the later chains release their intents, so
+//!   requests cannot deadlock.
+//! - Every choice follows from the groups' records, so several coordinators can run one request.
+
+use ledger::status::CreateResult;
+use ledger::transaction::Context;
+use ledger::transfer::{Transfer, TransferFlags};
+
+use crate::carrier::Chain;
+use crate::round::{Round, overflows, put};
+use crate::running::{Order, Running, Step};
+use crate::{Ask, Garbled, numbers};
+
+/// The smallest number of chains for which a trial saves more than it risks.
+const TRIAL_CHAINS_MIN: usize = 8;
+/// The smallest number of chains that are sent after some had to wait.
+const WINDOW_MIN: usize = 8;
+/// The number of rounds for which a chain waits for another request before the later chains release
+/// their intents. The other request usually needs no more to end.
+const STALLS_MAX: u32 = 2;
+/// The number of waits after which the chains beyond the window release their intents, which a
+/// resolver would otherwise take for abandoned.
+const WAITS_MAX: u32 = 16;
+
+/// A chain of a request, with what a group must know about its events.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Member {
+    /// The chain. It may lie in a single group, and may consist of a single event.
+    pub chain: Chain,
+    /// True if the events are accounts, which have the size of transfers.
+    pub has_accounts: bool,
+    /// True if the first event of the chain's batch has the flag `imported`.
+    pub imports: bool,
+}
+
+impl From<Chain> for Member {
+    fn from(chain: Chain) -> Self {
+        Self {
+            chain,
+            has_accounts: false,
+            imports: false,
+        }
+    }
+}
+
+impl Member {
+    fn order(&self) -> Order {
+        let flag = |is_set: bool, flag: u16| if is_set { flag } else { 0 };
+        // Accounts have this flag in the same place.
+        let is_linked = |(_, last): &(u64, Transfer)| last.flags().has(TransferFlags::LINKED);
+        Order {
+            flags: flag(self.has_accounts, Context::ACCOUNTS)
+                | flag(self.imports, Context::IMPORTS),
+            is_open_ended: self.chain.events[1..].last().is_some_and(is_linked),
+            ..Order::default()
+        }
+    }
+
+    fn running(&self) -> Running {
+        let (chain, order) = (&self.chain, self.order());
+        let (groups, events): (Vec<u64>, Vec<Transfer>) = chain.events.iter().copied().unzip();
+        let groups = &groups[..groups.len() - usize::from(order.is_open_ended)];
+        Running::new(chain.number, events, groups, chain.across).in_order(order)
+    }
+}
+
+/// Returns the transaction that has the events of all chains, if they allow one. A payment between
+/// regions stays a transaction of its own, because a reconciliation repairs each one separately.
+fn trial(members: &[Member]) -> Option<Running> {
+    let first = members
+        .first()
+        .filter(|_| members.len() >= TRIAL_CHAINS_MIN)?;
+    let (flags, mut groups, mut events) = (first.order().flags, Vec::new(), Vec::new());
+    for member in members {
+        let order = member.order();
+        if member.chain.across.is_some() || order.is_open_ended || order.flags != flags {
+            return None;
+        }
+        groups.extend(member.chain.events.iter().map(|(group, _)| *group));
+        events.extend(member.chain.events.iter().map(|(_, event)| *event));
+    }
+    let number = numbers::next(first.chain.number, numbers::fingerprint(events.iter()));
+    Some(Running::new(number, events, &groups, None).in_order(Order {
+        flags,
+        is_trial: true,
+        ..Order::default()
+    }))
+}
+
+/// The two-phase commit coordinator for the chains of one request, from level 5 on. It does no I/O:
+/// the caller sends the requests from `asks` and passes the replies to `answered`.
+pub struct Sequence {
+    members: Vec<Member>,
+    /// The trial alone, or one attempt for each member.
+    chains: Vec<Running>,
+    is_trial: bool,
+    /// The index of the first chain that has not ended.
+    first: usize,
+    /// The number of chains from `first` on that a round may send.
+    window: usize,
+    /// The value of `first` when a chain last had to wait.
+    blocked_at: Option<usize>,
+    /// The number of waits since the last progress, and in all.
+    stalls: u32,
+    waits: u32,
+    /// The later chains that are releasing their intents.
+    yielding: Vec<usize>,
+    /// The index after the last chain that was ever asked about.
+    begun: usize,
+    round: Round,
+    news: Vec<Ask>,
+}
+
+impl Sequence {
+    /// Creates a coordinator for these chains, which have no more events than a request may have.
+    /// `after` is the latest timestamp that the client has seen, or 0. If a decision cluster does
+    /// not respond, a chain fails over to the next one in `deciders`.
+    ///
+    /// # Panics
+    /// Panics if a chain has no event in the local region. The last event of a chain that is not
+    /// closed does not count.
+    #[must_use]
+    pub fn new(members: Vec<Member>, after: u64, deciders: &[u64]) -> Self {
+        let trial = trial(&members);
+        let mut round = Round::new(after);
+        round.deciders = deciders.to_vec();
+        Self {
+            is_trial: trial.is_some(),
+            chains: match trial {
+                Some(trial) => vec![trial],
+                None => members.iter().map(Member::running).collect(),
+            },
+            window: members.len(),
+            members,
+            first: 0,
+            blocked_at: None,
+            stalls: 0,
+            waits: 0,
+            yielding: Vec::new(),
+            begun: 0,
+            round,
+            news: Vec::new(),
+        }
+    }
+
+    /// Returns the requests of the next round, which the caller sends after [`Self::pause_ns`]. The
+    /// list is empty when all chains have ended.
+    pub fn asks(&mut self) -> Vec<Ask> {
+        let due = self.due();
+        let steps = due.iter().map(|at| self.chains[*at].step());
+        let (step, mut asks) = (steps.min().unwrap_or(Step::Done), Vec::new());
+        // These are the groups in which an earlier chain comes first.
+        let mut behind: Vec<u64> = Vec::new();
+        self.round.begin();
+        for at in due {
+            let chain = &mut self.chains[at];
+            let mut questions = Vec::new();
+            if chain.step() == step {
+                chain.begin(&self.round.deciders);
+                questions = chain.questions(self.round.after, |group| behind.contains(&group));
+            }
+            if questions.iter().any(|one| overflows(one, &asks)) {
+                break;
+            }
+            let is_asked = |part| questions.iter().any(|one| one.part == part);
+            let groups: Vec<u64> = match step {
+                Step::Reserve | Step::ReserveAbroad => {
+                    questions.iter().map(|one| one.group).collect()
+                }
+                // Only a deciding group that is asked in its turn ends its part in this round.
+                _ => (chain.unfinished_groups())
+                    .filter(|(part, _)| step != Step::Decide || !is_asked(*part))
+                    .map(|(_, group)| group)
+                    .collect(),
+            };
+            for group in groups {
+                if !behind.contains(&group) {
+                    behind.push(group);
+                }
+            }
+            for question in &questions {
+                self.round.ask(at, question, &mut asks);
+            }
+            self.begun = self.begun.max(at + 1);
+        }
+        asks
+    }
+
+    /// Returns the indexes of the chains that may take their next step, in ascending order.
+    fn due(&mut self) -> Vec<usize> {
+        let Some(first) = self.chains.get(self.first) else {
+            return Vec::new();
+        };
+        if first.is_blocked() {
+            self.try_again();
+        }
+        if !self.yielding.is_empty() {
+            return self.yielding.clone();
+        }
+        let mut due = Vec::new();
+        for at in (self.first..self.chains.len()).take(self.window) {
+            let chain = &mut self.chains[at];
+            if chain.is_blocked() {
+                break;
+            }
+            chain.unblock(at == self.first);
+            due.push(at);
+            if chain.bars_later_chains() {
+                break;
+            }
+        }
+        due
+    }
+
+    /// Lets the chains that had to wait be sent again. The window follows the progress since the
+    /// last time, so that the work of sending chains in vain stays within a multiple of the rest.
+    fn try_again(&mut self) {
+        let progress = self.first - self.blocked_at.unwrap_or(0);
+        self.stalls = if progress == 0 { self.stalls + 1 } else { 0 };
+        self.blocked_at = Some(self.first);
+        self.window = WINDOW_MIN.max(2 * progress);
+        for chain in &mut self.chains[self.first..self.begun] {
+            chain.unblock(false);
+        }
+        self.waits += 1;
+        if self.stalls >= STALLS_MAX {
+            self.window = 1;
+        }
+        if self.stalls >= STALLS_MAX || self.waits.is_multiple_of(WAITS_MAX) {
+            self.yield_from(self.first + self.window);
+        }
+    }
+
+    /// Makes the chains from this index on release their intents.
+    fn yield_from(&mut self, later: usize) {
+        for at in later..self.begun {
+            match (self.chains[at].step_back(), self.chains[at].is_done()) {
+                (true, false) => self.yielding.push(at),
+                (true, true) => _ = self.end(at),
+                (false, _) => {}
+            }
+        }
+        // Without this, each later wait would visit all the chains that now hold nothing.
+        let holds = |at: &usize| !self.chains[*at].is_untouched();
+        self.begun = (later..self.begun)
+            .rfind(holds)
+            .map_or(later.min(self.begun), |at| at + 1);
+    }
+
+    /// Reports the outcome of an attempt that has ended, and returns whether another follows.
+    fn end(&mut self, at: usize) -> bool {
+        for question in self.chains[at].news() {
+            put(&question, &mut self.news);
+        }
+        let next = self.chains[at].next_attempt();
+        next.map(|next| self.chains[at] = next).is_some()
+    }
+
+    /// Processes the answers to the last round's requests, in the same order. Pass an empty answer
+    /// for a remote region that did not respond.
+    ///
+    /// # Errors
+    /// Fails if the number of answers is wrong, or if an answer from the local cluster does not
+    /// match its request.
+    pub fn answered<B: AsRef<[u8]>>(&mut self, answers: &[B]) -> Result<(), Garbled> {
+        let mut ended = self.round.answered(&mut self.chains, answers)?;
+        ended.retain(|at| self.chains[*at].is_done());
+        if self.is_trial && !ended.is_empty() && !self.chains[0].is_posted() {
+            self.chains = self.members.iter().map(Member::running).collect();
+            (self.is_trial, self.window) = (false, self.members.len());
+            (self.blocked_at, self.stalls, self.begun) = (None, 0, 0);
+            return Ok(());
+        }
+        self.yielding.retain(|at| ended.binary_search(at).is_err());
+        ended.retain(|at| self.end(*at));
+        // A later chain's intent could make a new attempt wait, and must not be posted before it.
+        if let Some(restarted) = ended.first().filter(|_| self.yielding.is_empty()) {
+            self.yield_from(restarted + 1);
+        }
+        let before = self.first;
+        while self.chains.get(self.first).is_some_and(Running::is_done) {
+            self.first += 1;
+        }
+        if self.first > before {
+            self.window = self.members.len().min(2 * self.window);
+        }
+        Ok(())
+    }
+
+    /// Returns the notifications that report outcomes to groups in remote regions. Send them after
+    /// each round, without waiting for the answers.
+    pub fn take_news(&mut self) -> Vec<Ask> {
+        std::mem::take(&mut self.news)
+    }
+
+    /// Returns the nanoseconds that the next requests should wait, because a group was busy.
+    #[must_use]
+    pub const fn pause_ns(&self) -> u64 {
+        self.round.pause_ns
+    }
+
+    /// Returns the latest timestamp that the client or an answer from the local region has
+    /// reported.
+    #[must_use]
+    pub const fn after(&self) -> u64 {
+        self.round.after
+    }
+
+    /// Returns the results of each chain. Call it once `asks` returns no more requests.
+    #[must_use]
+    pub fn results(&self) -> Vec<Vec<CreateResult>> {
+        if !self.is_trial {
+            return self.chains.iter().map(Running::results).collect();
+        }
+        let mut all = self.chains[0].results().into_iter();
+        let sizes = self.members.iter().map(|one| one.chain.events.len());
+        sizes
+            .map(|size| all.by_ref().take(size).collect())
+            .collect()
+    }
+}

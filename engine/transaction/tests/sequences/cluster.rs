@@ -1,0 +1,184 @@
+//! The ledgers of one cluster, and coordinators whose requests are delivered one at a time.
+
+use ledger::account::Account;
+use ledger::change::{Change, ChangeEvent, ChangesFilter};
+use ledger::instruction::operation;
+use ledger::ledger::Ledger;
+use ledger::limits::{Limits, SAFE_RETRIES_LEVEL};
+use ledger::status::CreateResult;
+use ledger::transfer::{Transfer, TransferFlags};
+use raft::ids::Index;
+use raft::state_machine::{Command, StateMachine};
+use transaction::carrier::Chain;
+use transaction::resolver::{PATIENCE_NS, Resolver};
+use transaction::sequence::{Member, Sequence};
+use transaction::{Ask, numbers};
+use zerocopy::{FromBytes, FromZeros, IntoBytes};
+
+const LIMITS: Limits = Limits {
+    accounts_max: 1_000,
+    transfers_max: 1_000_000,
+    pendings_max: 20_000,
+    chapter_rows: 0,
+    unshelved_max: 1_000_000,
+};
+
+pub(crate) struct Cluster {
+    pub(crate) groups: Vec<Ledger>,
+    pub(crate) now: u64,
+    index: u64,
+}
+
+impl Cluster {
+    pub(crate) fn new(groups: u64, accounts: &[Account]) -> Self {
+        let ledger = |group| {
+            let mut ledger = Ledger::new(LIMITS).expect("sound limits");
+            ledger.assign_group(group, groups);
+            ledger.raise(SAFE_RETRIES_LEVEL);
+            ledger
+        };
+        let mut cluster = Self {
+            groups: (0..groups).map(ledger).collect(),
+            now: 1_000_000_000_000,
+            index: 0,
+        };
+        for account in accounts {
+            let group = cluster.group_of(account.ledger.get());
+            cluster.send(group, operation::CREATE_ACCOUNTS, account.as_bytes());
+        }
+        cluster
+    }
+
+    pub(crate) fn group_of(&self, ledger: u32) -> u64 {
+        u64::from(ledger) % self.groups.len() as u64
+    }
+
+    pub(crate) fn send(&mut self, group: u64, operation: u8, payload: &[u8]) -> Vec<u8> {
+        (self.index, self.now) = (self.index + 1, self.now + 50_000);
+        let command = Command {
+            index: Index(self.index),
+            time: self.now,
+            operation,
+            payload,
+        };
+        let mut reply = Vec::new();
+        self.groups[group as usize].apply(command, &mut reply);
+        reply
+    }
+
+    pub(crate) fn ask(&mut self, ask: &Ask) -> Vec<u8> {
+        self.send(ask.group, ask.operation, &ask.body)
+    }
+
+    /// Executes a batch in one group, and returns its results.
+    pub(crate) fn create(&mut self, group: u64, events: &[Transfer]) -> Vec<CreateResult> {
+        let reply = self.send(group, operation::CREATE_TRANSFERS, events.as_bytes());
+        let results = <[CreateResult]>::ref_from_bytes(&reply);
+        results.expect("results").to_vec()
+    }
+
+    /// Returns a coordinator that runs every chain of a request as a transaction.
+    pub(crate) fn coordinator(&self, request: u64, events: &[Transfer]) -> Coordinator {
+        let imports = events[0].flags().has(TransferFlags::IMPORTED);
+        let member = |(at, chain): (u16, &[Transfer])| {
+            let placed = |event: &Transfer| (self.group_of(event.ledger.get()), *event);
+            let mut member = Member::from(Chain {
+                number: numbers::first(7, 1, request, at, chain.iter()),
+                events: chain.iter().map(placed).collect(),
+                across: None,
+            });
+            member.imports = imports;
+            member
+        };
+        Coordinator::new((0..).zip(chains(events)).map(member).collect())
+    }
+
+    /// Lets a group's resolver end all transactions, as if they had been open for too long.
+    pub(crate) fn resolve(&mut self, group: u64) {
+        let (mut resolver, first) = Resolver::begin(group, self.now + 2 * PATIENCE_NS);
+        let mut asks = vec![first];
+        while !asks.is_empty() {
+            let answers: Vec<Vec<u8>> = asks.iter().map(|ask| self.ask(ask)).collect();
+            asks = resolver.answered(&answers).expect("answers");
+        }
+    }
+
+    /// Replaces a group's ledger with one that is restored from its snapshot.
+    pub(crate) fn restart(&mut self, group: u64) {
+        let mut restored = Ledger::with_seed(LIMITS, self.now.into()).expect("sound limits");
+        restored.assign_group(group, self.groups.len() as u64);
+        let (ledger, mut piece) = (&mut self.groups[group as usize], Vec::new());
+        assert!(ledger.begin_snapshot());
+        while !ledger.next_snapshot_piece(1 << 20, &mut piece) {}
+        restored.begin_restore();
+        restored.restore_piece(&piece).expect("its own snapshot");
+        restored.end_restore().expect("its own snapshot");
+        *ledger = restored;
+    }
+
+    /// Returns all changes of a group, without their timestamps.
+    pub(crate) fn changes(&self, group: u64) -> Vec<ChangeEvent> {
+        let (mut all, mut filter) = (Vec::new(), ChangesFilter::new_zeroed());
+        filter.limit.set(1_000);
+        loop {
+            let (ledger, mut reply) = (&self.groups[group as usize], Vec::new());
+            ledger.query(operation::GET_CHANGES, filter.as_bytes(), &mut reply);
+            let page = <[Change]>::ref_from_bytes(&reply).expect("changes");
+            let Some(last) = page.last() else {
+                return all;
+            };
+            filter.number_min = last.number + 1;
+            all.extend(page.iter().map(|change| ChangeEvent {
+                timestamp: 0.into(),
+                transfer_timestamp: 0.into(),
+                debit_account_timestamp: 0.into(),
+                credit_account_timestamp: 0.into(),
+                ..change.event
+            }));
+        }
+    }
+}
+
+pub(crate) fn chains(events: &[Transfer]) -> impl Iterator<Item = &[Transfer]> {
+    events.split_inclusive(|event| !event.flags().has(TransferFlags::LINKED))
+}
+
+/// A coordinator with the requests of its current round.
+pub(crate) struct Coordinator {
+    sequence: Sequence,
+    asks: Vec<Ask>,
+    answers: Vec<Vec<u8>>,
+    pub(crate) rounds: u32,
+}
+
+impl Coordinator {
+    pub(crate) fn new(members: Vec<Member>) -> Self {
+        let mut sequence = Sequence::new(members, 0, &[]);
+        Self {
+            asks: sequence.asks(),
+            sequence,
+            answers: Vec::new(),
+            rounds: 0,
+        }
+    }
+
+    /// Delivers the next request, and returns false if the coordinator has finished.
+    pub(crate) fn step(&mut self, cluster: &mut Cluster) -> bool {
+        let Some(ask) = self.asks.get(self.answers.len()) else {
+            return false;
+        };
+        self.answers.push(cluster.ask(ask));
+        if self.answers.len() == self.asks.len() {
+            let answers = std::mem::take(&mut self.answers);
+            self.sequence.answered(&answers).expect("answers");
+            (self.asks, self.rounds) = (self.sequence.asks(), self.rounds + 1);
+            assert!(self.rounds < 20_000, "the request never ends");
+        }
+        true
+    }
+
+    pub(crate) fn finish(&mut self, cluster: &mut Cluster) -> Vec<CreateResult> {
+        while self.step(cluster) {}
+        self.sequence.results().concat()
+    }
+}
