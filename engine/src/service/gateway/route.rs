@@ -3,8 +3,8 @@
 //! - An event goes to group `ledger % groups`, unless its ledger belongs to a remote region.
 //! - Each group gets its events in the order of the request, and the joined results are in that
 //!   order too.
-//! - Chains of transfers that span groups are set aside as transactions by [`crossing`]. A chain of
-//!   accounts that spans groups is refused before anything is sent.
+//! - Chains that span groups are set aside as transactions by [`crossing`], which run after the
+//!   parts. From level 5 on, all later events of their groups are set aside too, to keep the order.
 //! - Splitting is deterministic, so a retry sends the same sub-requests and is harmless.
 
 pub mod crossing;
@@ -19,12 +19,12 @@ use ledger::credit_limit::CreditLimit;
 use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus, CreditLimitStatus};
 use ledger::transfer::{Transfer, TransferFlags};
 use net::tigerbeetle::batches::{self, Batches};
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 use transaction::address;
 use transaction::mutants::{Mutant, is_planted};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::service::gateway::route::crossing::Crossing;
+use crate::service::gateway::route::crossing::{Crossing, Placed};
 pub(crate) use crate::service::gateway::route::join::trim_filter;
 pub use crate::service::gateway::route::join::{
     Filter, has_id, has_moment, join_filter, join_lookup,
@@ -50,6 +50,7 @@ pub fn group_of(ledger: u32, groups: u64) -> u64 {
 struct Seen {
     ledger: u32,
     linked: bool,
+    imported: bool,
 }
 
 /// A record that a write request can contain: an account, a transfer or a change of a credit limit.
@@ -60,15 +61,10 @@ trait Event: Sized + FromBytes + IntoBytes + Immutable + KnownLayout + Unaligned
 
     fn seen(&self) -> Seen;
 
-    /// Pairs each event of a cross-group chain with its group. If the chain may not span groups,
-    /// returns the status with which each event is refused.
-    fn crossing(_events: &[Self], groups: &[u64]) -> Result<Vec<(u64, Transfer)>, Vec<u32>> {
-        let first_elsewhere = groups.iter().position(|group| *group != groups[0]);
-        Err(crossing::refused(
-            groups.len(),
-            first_elsewhere,
-            CHAIN_ACROSS_GROUPS,
-        ))
+    /// Pairs each event of a chain that runs as a transaction with its group. If the chain may not
+    /// do so, returns the status with which each event is refused.
+    fn crossing(_events: &[Self], groups: &[u64], _has_intents: bool) -> Placed {
+        crossing::leaving(groups)
     }
 }
 
@@ -79,7 +75,16 @@ impl Event for Account {
         Seen {
             ledger: self.ledger.get(),
             linked: self.flags().has(AccountFlags::LINKED),
+            imported: self.flags().has(AccountFlags::IMPORTED),
         }
+    }
+
+    fn crossing(events: &[Self], groups: &[u64], has_intents: bool) -> Placed {
+        if !has_intents || groups.iter().any(|group| is_abroad(*group)) {
+            return crossing::leaving(groups);
+        }
+        let events = view::<Transfer>(events.as_bytes());
+        crossing::chain(events, groups, has_intents)
     }
 }
 
@@ -90,6 +95,7 @@ impl Event for CreditLimit {
         Seen {
             ledger: self.ledger.get(),
             linked: false,
+            imported: false,
         }
     }
 }
@@ -101,12 +107,17 @@ impl Event for Transfer {
         Seen {
             ledger: self.ledger.get(),
             linked: self.flags().has(TransferFlags::LINKED),
+            imported: self.flags().has(TransferFlags::IMPORTED),
         }
     }
 
-    fn crossing(events: &[Self], groups: &[u64]) -> Result<Vec<(u64, Transfer)>, Vec<u32>> {
-        crossing::chain(events, groups)
+    fn crossing(events: &[Self], groups: &[u64], has_intents: bool) -> Placed {
+        crossing::chain(events, groups, has_intents)
     }
+}
+
+const fn is_abroad(group: u64) -> bool {
+    address::cluster(group) != 0
 }
 
 /// A write request that has been split over groups.
@@ -118,8 +129,10 @@ pub struct Spread {
     places: Vec<Source>,
     /// The number of events in each batch.
     counts: Vec<u16>,
-    /// The request's cross-group chains, which run as transactions.
+    /// The request's chains that run as transactions.
     pub(crate) crossings: Vec<Crossing>,
+    /// For each of those chains, whether the first event of its batch is imported.
+    pub(crate) imports: Vec<bool>,
 }
 
 /// A group's part of a request.
@@ -163,18 +176,20 @@ pub(crate) fn unmapped_events(
     ledgers: Ledgers<'_>,
 ) -> Vec<(usize, Transfer)> {
     let (mut unmapped, mut start) = (Vec::new(), 0);
-    let doubts = ledgers.doubts_the_map && !is_planted(Mutant::UnknownLedgerRefused);
+    let doubts = ledgers.has_intents && !is_planted(Mutant::UnknownLedgerRefused);
     let Some(abroad) = ledgers.abroad.filter(|_| doubts) else {
         return unmapped;
     };
     let keeps = |event: &Transfer| abroad.keeps(event.ledger.get());
-    let is_unmapped = |event: &Transfer| event.ledger.get() != 0 && keeps(event).is_none();
+    let is_unmapped = |event: &Transfer| {
+        event.ledger.get() != 0 && keeps(event).is_none() && crossing::is_plain(event)
+    };
     for batch in batches.iter().map(view::<Transfer>) {
         for range in chains(batch).filter(|chain| chain.len() > 1) {
             let chain = &batch[range.clone()];
             if chain.iter().any(is_unmapped)
                 && chain.iter().any(|event| keeps(event) == Some(true))
-                && crossing::misfit(chain).is_none()
+                && !chain[chain.len() - 1].seen().linked
             {
                 let events = (start + range.start..).zip(chain.iter().copied());
                 unmapped.extend(events.filter(|(_, event)| is_unmapped(event)));
@@ -185,7 +200,8 @@ pub(crate) fn unmapped_events(
     unmapped
 }
 
-fn names_no_ledger(transfer: &Transfer) -> bool {
+/// Returns whether a transfer is a post or a void that leaves its ledger out.
+pub(crate) fn names_no_ledger(transfer: &Transfer) -> bool {
     let flags = transfer.flags();
     transfer.ledger.get() == 0
         && (flags.has(TransferFlags::POST_PENDING_TRANSFER)
@@ -241,13 +257,13 @@ pub fn transfers(
     transfers_among(body, batches, Ledgers::at_home(groups), &[], known)
 }
 
-/// Splits transfers over groups and regions. The events at the indexes in `nowhere` belong to a
-/// region that the map lacks.
+/// Splits transfers over groups and regions. `placed` has the indexes and groups of the events
+/// whose ledgers do not tell their groups.
 pub(crate) fn transfers_among(
     body: &Bytes,
     batches: &Batches<'_>,
     ledgers: Ledgers<'_>,
-    nowhere: &[usize],
+    placed: &[(usize, u64)],
     known: impl Fn(u128) -> Option<u32>,
 ) -> Spread {
     let all = view::<Transfer>(batches.elements());
@@ -259,7 +275,7 @@ pub(crate) fn transfers_among(
     } else {
         FxHashMap::default()
     };
-    spread::<Transfer>(body, batches, ledgers, nowhere, |transfer| {
+    spread::<Transfer>(body, batches, ledgers, placed, |transfer| {
         if !names_no_ledger(transfer) {
             return transfer.ledger.get();
         }
@@ -277,15 +293,14 @@ fn spread<T: Event>(
     body: &Bytes,
     batches: &Batches<'_>,
     ledgers: Ledgers<'_>,
-    nowhere: &[usize],
+    placed: &[(usize, u64)],
     ledger: impl Fn(&T) -> u32,
 ) -> Spread {
     let events = view::<T>(batches.elements());
     let counts: Vec<u16> = batches.counts().map(|count| count as u16).collect();
     let mut of = ledgers.groups_of(events.iter().map(ledger));
-    nowhere.iter().for_each(|at| of[*at] = address::NOWHERE);
+    placed.iter().for_each(|(at, group)| of[*at] = *group);
     let only = of.first().copied().unwrap_or(0);
-    let is_abroad = |group| address::cluster(group) != 0;
     if !is_abroad(only) && of.iter().all(|&group| group == only) {
         let part = Part {
             group: only,
@@ -296,46 +311,35 @@ fn spread<T: Event>(
             places: vec![Source::In(0); events.len()],
             counts,
             crossings: Vec::new(),
+            imports: Vec::new(),
         };
     }
     let mut spreading = Spreading::default();
-    let mut places = Vec::with_capacity(events.len());
-    let mut crossings = Vec::new();
     let mut start = 0;
     for (batch, &count) in counts.iter().enumerate() {
         let end = start + usize::from(count);
+        let imports = count > 0 && events[start].seen().imported;
+        // A group judges the flag `imported` by the first event of its part, which may differ.
+        let is_mixed = (events[start..end].iter()).any(|event| event.seen().imported != imports);
         for chain in chains(&events[start..end]) {
             let chain = start + chain.start..start + chain.end;
-            let only = of[chain.start];
-            if !is_abroad(only) && chain.clone().all(|at| of[at] == only) {
-                let batches = counts.len();
-                let part =
-                    |at: usize| spreading.take(of[at], batch, batches, events[at].as_bytes());
-                places.extend(chain.map(part));
-                continue;
-            }
-            let crossing = match chain.clone().all(|at| is_abroad(of[at])) {
-                true => Err(crossing::refused(chain.len(), Some(0), T::ABROAD)),
-                false => T::crossing(&events[chain.clone()], &of[chain.clone()]),
-            };
-            match crossing {
-                Ok(events) => {
-                    let number = crossings.len();
-                    places.extend((0..events.len()).map(|event| Source::Crossing(number, event)));
-                    let first = chain.start;
-                    crossings.push(Crossing { first, events });
+            let (own, groups) = (&events[chain.clone()], &of[chain.clone()]);
+            let only = groups[0];
+            let must_wait = ledgers.has_intents && (is_mixed || spreading.crossed.contains(&only));
+            if !is_abroad(only) && !must_wait && groups.iter().all(|group| *group == only) {
+                spreading.take(only, batch, counts.len(), own);
+            } else if groups.iter().all(|group| is_abroad(*group)) {
+                spreading.refuse(crossing::refused(own.len(), Some(0), T::ABROAD));
+            } else {
+                match T::crossing(own, groups, ledgers.has_intents) {
+                    Ok(events) => spreading.cross(chain.start, events, imports),
+                    Err(statuses) => spreading.refuse(statuses),
                 }
-                Err(statuses) => places.extend(statuses.into_iter().map(Source::Refused)),
             }
         }
         start = end;
     }
-    Spread {
-        parts: spreading.close(size_of::<T>()),
-        places,
-        counts,
-        crossings,
-    }
+    spreading.close(size_of::<T>(), counts)
 }
 
 /// Returns the index ranges of a batch's chains. A chain is a run of linked events plus the event
@@ -351,16 +355,21 @@ fn chains<T: Event>(events: &[T]) -> impl Iterator<Item = Range<usize>> + '_ {
     })
 }
 
-/// Builds the groups' parts while a request is being split.
+/// Builds the groups' parts and the transactions while a request is being split.
 #[derive(Default)]
 struct Spreading {
     groups: Vec<u64>,
     bodies: Vec<Vec<u8>>,
     counts: Vec<Vec<u16>>,
+    places: Vec<Source>,
+    crossings: Vec<Crossing>,
+    imports: Vec<bool>,
+    /// The groups in which a transaction has events so far.
+    crossed: FxHashSet<u64>,
 }
 
 impl Spreading {
-    fn take(&mut self, group: u64, batch: usize, batches: usize, event: &[u8]) -> Source {
+    fn take<T: Event>(&mut self, group: u64, batch: usize, batches: usize, events: &[T]) {
         let known = self.groups.iter().position(|&known| known == group);
         let part = known.unwrap_or_else(|| {
             self.groups.push(group);
@@ -368,22 +377,39 @@ impl Spreading {
             self.counts.push(vec![0; batches]);
             self.groups.len() - 1
         });
-        self.bodies[part].extend_from_slice(event);
-        self.counts[part][batch] += 1;
-        Source::In(part)
+        self.bodies[part].extend_from_slice(events.as_bytes());
+        self.counts[part][batch] += events.len() as u16;
+        self.places.extend(events.iter().map(|_| Source::In(part)));
     }
 
-    fn close(self, element_bytes: usize) -> Vec<Part> {
+    fn refuse(&mut self, statuses: Vec<u32>) {
+        self.places
+            .extend(statuses.into_iter().map(Source::Refused));
+    }
+
+    fn cross(&mut self, first: usize, events: Vec<(u64, Transfer)>, imports: bool) {
+        let number = self.crossings.len();
+        let places = (0..events.len()).map(|event| Source::Crossing(number, event));
+        self.places.extend(places);
+        self.crossed.extend(events.iter().map(|(group, _)| *group));
+        self.crossings.push(Crossing { first, events });
+        self.imports.push(imports);
+    }
+
+    fn close(self, element_bytes: usize, counts: Vec<u16>) -> Spread {
+        let part = |((group, mut body), counts): ((u64, Vec<u8>), Vec<u16>)| {
+            batches::close(&mut body, 0, &counts, element_bytes);
+            let body = body.into();
+            Part { group, body }
+        };
         let parts = self.groups.into_iter().zip(self.bodies).zip(self.counts);
-        parts
-            .map(|((group, mut body), counts)| {
-                batches::close(&mut body, 0, &counts, element_bytes);
-                Part {
-                    group,
-                    body: body.into(),
-                }
-            })
-            .collect()
+        Spread {
+            parts: parts.map(part).collect(),
+            places: self.places,
+            counts,
+            crossings: self.crossings,
+            imports: self.imports,
+        }
     }
 }
 

@@ -87,6 +87,8 @@ pub(super) struct ClientRequest {
     origin: Origin,
     /// The format level of group 0, copied from the cached session ([`Known::level`]).
     pub(super) level: Option<u32>,
+    /// True once group 0 has been asked whether it stays at level 0.
+    pub(super) has_asked_founding: bool,
     pub(super) phase: Phase,
     pub(super) answers: Vec<Option<Bytes>>,
     left: usize,
@@ -117,6 +119,7 @@ impl ClientRequest {
             shape,
             origin: 0,
             level: None,
+            has_asked_founding: false,
             phase: Phase::Session,
             answers: Vec::new(),
             left: 0,
@@ -134,12 +137,9 @@ impl ClientRequest {
         u32::try_from(self.request.session).unwrap_or(u32::MAX)
     }
 
-    /// Returns true if this request's cross-group chains use the retry-safe protocol of level 5.
-    /// That includes level 0: no chain can cross groups at that level, so no older gateway can be
-    /// running the same chain, and a new cluster may go straight to level 5 at any moment.
-    pub(super) fn has_safe_retries(&self) -> bool {
-        self.level
-            .is_some_and(|level| level == 0 || level >= SAFE_RETRIES_LEVEL.into())
+    /// Returns true if this request's chains use the protocol of level 5.
+    pub(super) fn has_intents(&self) -> bool {
+        self.level >= Some(SAFE_RETRIES_LEVEL.into())
     }
 
     /// Drops the rows of the answers so far that cannot be part of the reply to a query.
@@ -193,7 +193,7 @@ impl Coordinator {
     fn carry_out(&mut self, id: u64, known: Known, now: Time, out: &mut Vec<Effect>) {
         let in_flight = self.in_flight.get_mut(&id).expect("it is under way");
         (in_flight.origin, in_flight.level) = (known.origin, known.level);
-        if !self.claim(id, now, out) {
+        if !self.awaits_founding(id, now, out) && !self.claim(id, now, out) {
             self.split(id, now, out);
         }
     }
@@ -207,7 +207,7 @@ impl Coordinator {
         let ledgers = Ledgers {
             groups: self.layout.groups,
             abroad: self.abroad.as_ref(),
-            doubts_the_map: in_flight.has_safe_retries(),
+            has_intents: in_flight.has_intents(),
         };
         let (phase, asks) = plan::parts(operation, shape, &in_flight.body, ledgers, origin);
         self.enter(id, phase, asks, now, out);
@@ -346,7 +346,7 @@ impl Coordinator {
                 let among = Ledgers {
                     groups: self.layout.groups,
                     abroad: self.abroad.as_ref(),
-                    doubts_the_map: in_flight.has_safe_retries(),
+                    has_intents: in_flight.has_intents(),
                 };
                 let Some(spread) = lookups.spread(&in_flight.body, among, &answers) else {
                     return self.end_with(id, Reason::InvalidBody, out);
@@ -357,6 +357,10 @@ impl Coordinator {
             }
             Phase::Whole => self.reply_created(id, Some(answers[0].clone()), out),
             Phase::Spread(_) | Phase::Cross(_) => self.cross(id, answers, now, out),
+            Phase::Founding => {
+                self.known.remove(&in_flight.request.client);
+                self.begin(id, now, out);
+            }
             Phase::Claim => self.claim_told(id, &answers[0], now, out),
             Phase::Close(_) => self.closed(id, &answers, now, out),
             Phase::Read(reading) => {

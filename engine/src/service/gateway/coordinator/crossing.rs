@@ -1,5 +1,5 @@
-//! Runs a request's cross-group and cross-region chains as two-phase commits, after the rest of the
-//! request has been executed.
+//! Runs a request's cross-group and cross-region chains as two-phase commits, after the groups have
+//! executed their ordinary parts.
 //!
 //! - [`transaction`] implements the protocol. This module sends its messages as ordinary
 //!   sub-requests.
@@ -7,20 +7,89 @@
 //!   derived from the request.
 
 use bytes::Bytes;
-use ledger::limits::SAFE_RETRIES_LEVEL;
+use ledger::instruction::operation::CLOSE_TIME;
+use ledger::status::CreateResult;
 use ledger::transaction::number;
-use net::tigerbeetle::operation::CREATE_TRANSFERS;
+use ledger::transfer::{Transfer, TransferFlags};
+use net::tigerbeetle::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
 use raft::ids::Time;
 use shard::sessions;
 use transaction::carrier::{Carrier, Chain};
-use transaction::{address, numbers};
+use transaction::sequence::{Member, Sequence};
+use transaction::{Garbled, address, numbers};
+use zerocopy::FromBytes;
 
 use crate::service::gateway::coordinator::client_request::ClientRequest;
 use crate::service::gateway::coordinator::notes::Note;
-use crate::service::gateway::coordinator::plan::{Ask, Crossings, Phase};
+use crate::service::gateway::coordinator::plan::{Ask, Phase};
 use crate::service::gateway::coordinator::{Coordinator, Effect};
+use crate::service::gateway::route::Spread;
 use crate::service::gateway::route::crossing::Crossing;
 use crate::service::region::abroad::Abroad;
+
+/// The state of a request's transactions, with the answers to the rest of the request.
+pub(super) struct Crossings {
+    spread: Spread,
+    answers: Vec<Bytes>,
+    protocol: Protocol,
+    /// True once groups have answered a round of sub-requests for these transactions.
+    has_begun: bool,
+}
+
+/// The coordinator that the cluster's level calls for.
+enum Protocol {
+    Intents(Sequence),
+    Reservations(Carrier),
+}
+
+/// The outcome of a round of answers.
+enum Next {
+    Round(Vec<transaction::Ask>),
+    Results(Vec<Vec<CreateResult>>),
+}
+
+impl std::fmt::Debug for Crossings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.spread.fmt(f)
+    }
+}
+
+impl Crossings {
+    pub(super) const fn pause_ns(&self) -> u64 {
+        match &self.protocol {
+            Protocol::Intents(sequence) => sequence.pause_ns(),
+            Protocol::Reservations(carrier) => carrier.pause_ns(),
+        }
+    }
+
+    fn answered(&mut self, answers: &[Bytes]) -> Result<(), Garbled> {
+        self.has_begun = true;
+        match &mut self.protocol {
+            Protocol::Intents(sequence) => sequence.answered(answers),
+            Protocol::Reservations(carrier) => carrier.answered(answers),
+        }
+    }
+
+    /// Returns what follows, the notifications for other regions, and the latest timestamp seen.
+    fn next(&mut self) -> (Next, Vec<transaction::Ask>, u64) {
+        match &mut self.protocol {
+            Protocol::Intents(sequence) => {
+                let next = match sequence.asks() {
+                    asks if asks.is_empty() => Next::Results(sequence.results()),
+                    asks => Next::Round(asks),
+                };
+                (next, sequence.take_news(), sequence.after())
+            }
+            Protocol::Reservations(carrier) => {
+                let (next, news) = match carrier.asks() {
+                    asks if asks.is_empty() => (Next::Results(carrier.results()), carrier.news()),
+                    asks => (Next::Round(asks), Vec::new()),
+                };
+                (next, news, carrier.after())
+            }
+        }
+    }
+}
 
 impl Coordinator {
     /// Advances a request's transactions after a round of answers. Sends the next round, or replies
@@ -37,41 +106,77 @@ impl Coordinator {
                 return self.reply_created(id, joined, out);
             }
             Phase::Spread(spread) => Box::new(Crossings {
-                carrier: carrier(cluster, abroad, in_flight, &spread.crossings),
+                protocol: protocol(cluster, abroad, in_flight, &spread),
                 has_begun: false,
                 spread,
                 answers,
             }),
             Phase::Cross(mut crossings) => {
-                if crossings.carrier.answered(&answers).is_err() {
+                if crossings.answered(&answers).is_err() {
                     return self.reply_created(id, None, out);
                 }
-                crossings.has_begun = true;
                 crossings
             }
             _ => unreachable!("only these cross"),
         };
-        in_flight.time = in_flight.time.max(crossings.carrier.after());
+        let (next, news, after) = crossings.next();
+        in_flight.time = in_flight.time.max(after);
         let here = |group| abroad.map_or(group, |abroad| abroad.seen_from_here(group));
         let put = |ask: transaction::Ask| Ask {
             group: here(ask.group),
             operation: ask.operation,
             body: ask.body.into(),
         };
-        let asks: Vec<Ask> = crossings.carrier.asks().into_iter().map(put).collect();
-        let early_news = crossings.carrier.take_early_news().into_iter();
-        let mut news: Vec<Ask> = early_news.map(put).collect();
-        if asks.is_empty() {
-            news.extend(crossings.carrier.news().into_iter().map(put));
-            let results = crossings.carrier.results();
-            let joined = crossings.spread.join_all(&crossings.answers, &results);
-            let statuses = results.iter().flatten().map(|result| result.status.get());
-            self.note_mistake(id, crossings.spread.refusals().chain(statuses));
-            self.reply_created(id, joined, out);
-            return self.tell(news, now, out);
+        let news: Vec<Ask> = news.into_iter().map(put).collect();
+        match next {
+            Next::Round(asks) => {
+                let asks = asks.into_iter().map(put).collect();
+                self.tell(news, now, out);
+                self.enter(id, Phase::Cross(crossings), asks, now, out);
+            }
+            Next::Results(results) => {
+                let spread = &crossings.spread;
+                let joined = spread.join_all(&crossings.answers, &results);
+                let chains = spread.crossings.iter().zip(&results);
+                let spanning = chains.filter(|(chain, _)| chain.first_elsewhere().is_some());
+                let statuses = spanning
+                    .flat_map(|(_, all)| all)
+                    .map(|one| one.status.get());
+                self.note_mistake(id, spread.refusals().chain(statuses));
+                self.reply_created(id, joined, out);
+                self.tell(news, now, out);
+            }
         }
-        self.tell(news, now, out);
-        self.enter(id, Phase::Cross(crossings), asks, now, out);
+    }
+
+    /// Returns true if a request with chains must first learn whether its cluster is still being
+    /// founded. A new cluster is at level 0 until its nodes have met, and holds back whatever needs
+    /// a higher level until then.
+    pub(super) fn awaits_founding(&mut self, id: u64, now: Time, out: &mut Vec<Effect>) -> bool {
+        let in_flight = self.in_flight.get_mut(&id).expect("it is under way");
+        // Accounts have the flag in the same place, and the list of batches counts as no more than
+        // a needless question.
+        let (events, _) = <[Transfer]>::ref_from_prefix(&in_flight.body).unwrap_or_default();
+        let is_linked = |event: &Transfer| event.flags().has(TransferFlags::LINKED);
+        let awaits = in_flight.level == Some(0)
+            && (self.layout.groups > 1 || self.abroad.is_some())
+            && [CREATE_ACCOUNTS, CREATE_TRANSFERS].contains(&in_flight.request.operation)
+            && events.iter().any(is_linked)
+            && !std::mem::replace(&mut in_flight.has_asked_founding, true);
+        if awaits {
+            let ask = Ask {
+                group: 0,
+                operation: CLOSE_TIME,
+                body: Bytes::from_static(&[0; 8]),
+            };
+            self.enter(id, Phase::Founding, vec![ask], now, out);
+        }
+        awaits
+    }
+
+    pub(super) fn is_founding(&self, id: u64) -> bool {
+        let in_flight = self.in_flight.get(&id);
+        in_flight.is_some_and(|in_flight| matches!(in_flight.phase, Phase::Founding))
     }
 
     /// Logs the first of these statuses that indicates a programming mistake in the client.
@@ -96,7 +201,7 @@ impl Coordinator {
     pub(super) fn may_refuse_chains(&self, id: u64) -> bool {
         self.in_flight.get(&id).is_some_and(|in_flight| {
             let is_new = matches!(&in_flight.phase, Phase::Cross(chains) if !chains.has_begun);
-            is_new && in_flight.level < Some(SAFE_RETRIES_LEVEL.into())
+            is_new && !in_flight.has_intents()
         })
     }
 
@@ -119,12 +224,12 @@ impl Coordinator {
 }
 
 /// Returns the coordinator of the transactions of a request's chains.
-fn carrier(
+fn protocol(
     cluster: u64,
     abroad: Option<&Abroad>,
     in_flight: &ClientRequest,
-    crossings: &[Crossing],
-) -> Carrier {
+    spread: &Spread,
+) -> Protocol {
     let (session, request) = (in_flight.session(), in_flight.request.number);
     let across = abroad.map(Abroad::across);
     let chain = |crossing: &Crossing| {
@@ -136,17 +241,12 @@ fn carrier(
             let groups = events.iter_mut().map(|(group, _)| group);
             groups.for_each(|group| *group = abroad.seen_from_elsewhere(*group));
         }
-        let number = match in_flight.has_safe_retries() {
+        let number = match in_flight.has_intents() {
             true => {
                 let (client, request) =
                     (in_flight.request.client, sessions::number(session, request));
-                numbers::first(
-                    cluster,
-                    client,
-                    request,
-                    first,
-                    events.iter().map(|(_, one)| one),
-                )
+                let events = events.iter().map(|(_, one)| one);
+                numbers::first(cluster, client, request, first, events)
             }
             // Use the older numbering, because a gateway of an older version may be executing the
             // same request.
@@ -158,9 +258,17 @@ fn carrier(
             across: across.filter(|_| leaves),
         }
     };
-    let carrier = Carrier::new(crossings.iter().map(chain).collect(), in_flight.time);
-    match in_flight.has_safe_retries() {
-        true => carrier.with_retries(&abroad.map(Abroad::deciders).unwrap_or_default()),
-        false => carrier,
+    let chains = spread.crossings.iter().map(chain);
+    if !in_flight.has_intents() {
+        return Protocol::Reservations(Carrier::new(chains.collect(), in_flight.time));
     }
+    let member = |(chain, imports): (Chain, &bool)| {
+        let mut member = Member::from(chain);
+        member.has_accounts = in_flight.request.operation == CREATE_ACCOUNTS;
+        member.imports = *imports;
+        member
+    };
+    let members = chains.zip(&spread.imports).map(member).collect();
+    let deciders = abroad.map(Abroad::deciders).unwrap_or_default();
+    Protocol::Intents(Sequence::new(members, in_flight.time, &deciders))
 }

@@ -1,6 +1,7 @@
 //! The reads that some requests for transfers need before they can be split over groups.
 //!
-//! - A post or a void may omit its ledger, so its pending transfer is looked up.
+//! - A post or a void may omit its ledger, so its pending transfer is looked up. From level 5 on
+//!   its own id is looked up too, because the group that has used the id must answer.
 //! - A chain may have an event in a ledger that the node's map does not know. If that ledger has
 //!   the event's account here, it is a local ledger. Otherwise it may belong to a region that only
 //!   other nodes know so far, and one of them may be carrying the chain out. So the chain is
@@ -13,7 +14,9 @@ use ledger::instruction::operation;
 use ledger::transfer::Transfer;
 use net::tigerbeetle::batches::Batches;
 use rustc_hash::{FxHashMap, FxHashSet};
+use transaction::address;
 use zerocopy::FromBytes;
+use zerocopy::little_endian::U128;
 
 use crate::service::gateway::coordinator::plan::{Ask, of_all};
 use crate::service::gateway::route::{self, Ledgers, Spread};
@@ -21,9 +24,10 @@ use crate::service::gateway::route::{self, Ledgers, Spread};
 /// The lookups of one request.
 #[derive(Debug)]
 pub(super) struct Lookups {
-    /// The number of leading answers that contain transfers. The remaining answers contain
-    /// accounts.
+    /// The number of leading answers that contain transfers, one for each group, and the number of
+    /// those after them that contain used ids. The remaining answers contain accounts.
     transfer_answers: usize,
+    id_answers: usize,
     /// The events in ledgers that the map does not know, each with its index in the request.
     unmapped: Vec<(usize, Transfer)>,
 }
@@ -44,8 +48,14 @@ impl Lookups {
             1 => Vec::new(),
             _ => look_up(operation::LOOKUP_TRANSFERS, route::unknown_ledgers(batches)),
         };
+        let transfer_answers = asks.len();
+        if transfer_answers > 0 && ledgers.has_intents {
+            let ids = without_ledger(batches).map(|(_, event)| event.id.get());
+            asks.extend(look_up(operation::FIND_USED_IDS, ids.collect()));
+        }
         let lookups = Self {
-            transfer_answers: asks.len(),
+            transfer_answers,
+            id_answers: asks.len() - transfer_answers,
             unmapped: route::unmapped_events(batches, ledgers),
         };
         let debited = lookups
@@ -63,12 +73,26 @@ impl Lookups {
         ledgers: Ledgers<'_>,
         answers: &[Bytes],
     ) -> Option<Spread> {
-        let (transfers, accounts) = answers.split_at_checked(self.transfer_answers)?;
-        let (mut pendings, mut local) = (FxHashMap::default(), FxHashSet::default());
+        let (transfers, rest) = answers.split_at_checked(self.transfer_answers)?;
+        let (ids, accounts) = rest.split_at_checked(self.id_answers)?;
+        let (mut pendings, mut used) = (FxHashMap::default(), FxHashMap::default());
+        // A lookup shows the transfer of the lowest group. Older gateways chose the highest.
         for answer in transfers {
-            let found = <[Transfer]>::ref_from_bytes(answer).ok()?.iter();
-            pendings.extend(found.map(|one| (one.id.get(), one.ledger.get())));
+            for one in <[Transfer]>::ref_from_bytes(answer).ok()? {
+                let known = pendings.entry(one.id.get()).or_insert(one.ledger.get());
+                *known = if ledgers.has_intents {
+                    *known
+                } else {
+                    one.ledger.get()
+                };
+            }
         }
+        for (group, answer) in (0..).zip(ids) {
+            for id in <[U128]>::ref_from_bytes(answer).ok()? {
+                used.entry(id.get()).or_insert(group);
+            }
+        }
+        let mut local = FxHashSet::default();
         for answer in accounts {
             let found = <[Account]>::ref_from_bytes(answer).ok()?.iter();
             local.extend(found.map(|one| (one.id, one.ledger)));
@@ -76,11 +100,57 @@ impl Lookups {
         let unmapped = self.unmapped.iter();
         let nowhere =
             unmapped.filter(|(_, one)| !local.contains(&(one.debit_account_id, one.ledger)));
-        let nowhere: Vec<usize> = nowhere.map(|(at, _)| *at).collect();
+        let mut placed = Vec::from_iter(nowhere.map(|(at, _)| (*at, address::NOWHERE)));
         let batches = Batches::parse(body, size_of::<Transfer>()).ok()?;
         let ledger_of = |pending| pendings.get(&pending).copied();
+        if self.id_answers > 0 {
+            let stored = |event: &Transfer| {
+                let pending = || ledger_of(event.pending_id.get()).map(|one| ledgers.group_of(one));
+                used.get(&event.id.get()).copied().or_else(pending)
+            };
+            placed.extend(place(&batches, ledgers, stored));
+        }
         Some(route::transfers_among(
-            body, &batches, ledgers, &nowhere, ledger_of,
+            body, &batches, ledgers, &placed, ledger_of,
         ))
     }
+}
+
+fn all<'a>(batches: &Batches<'a>) -> &'a [Transfer] {
+    <[Transfer]>::ref_from_bytes(batches.elements()).expect("whole transfers")
+}
+
+/// Returns the posts and voids that name no ledger, each with its index.
+fn without_ledger<'a>(batches: &Batches<'a>) -> impl Iterator<Item = (usize, &'a Transfer)> {
+    let events = all(batches).iter().enumerate();
+    events.filter(|(_, event)| route::names_no_ledger(event))
+}
+
+/// Returns the index and the group of each post or void that names no ledger. `stored` gives the
+/// group that has its id or its pending transfer. If there is none, the event goes where the request
+/// itself puts these ids, so that one group sees all uses of each.
+fn place(
+    batches: &Batches<'_>,
+    ledgers: Ledgers<'_>,
+    stored: impl Fn(&Transfer) -> Option<u64>,
+) -> Vec<(usize, u64)> {
+    let mut groups: FxHashMap<u128, u64> = FxHashMap::default();
+    for event in all(batches).iter().filter(|event| event.ledger != 0) {
+        let group = || ledgers.group_of(event.ledger.get());
+        groups.entry(event.id.get()).or_insert_with(group);
+    }
+    let mut found = Vec::new();
+    for (_, event) in without_ledger(batches) {
+        let group = stored(event).or(groups.get(&event.pending_id.get()).copied());
+        if let Some(group) = group {
+            groups.entry(event.id.get()).or_insert(group);
+        }
+        found.push(group);
+    }
+    let with_group = |((at, event), group): ((usize, &Transfer), Option<u64>)| {
+        let ids = [event.pending_id, event.id];
+        let near = || ids.iter().find_map(|id| groups.get(&id.get()).copied());
+        (at, group.or_else(near).unwrap_or(0))
+    };
+    without_ledger(batches).zip(found).map(with_group).collect()
 }

@@ -107,7 +107,7 @@ impl Note {
             Self::ChainRefused(status) => {
                 let why = match status {
                     CreateTransferStatus::FlagsAreMutuallyExclusive => {
-                        "its transfers may have no flag but linked"
+                        "its transfers in other regions, and all before `quorate upgrade`, may have no flag but linked"
                     }
                     CreateTransferStatus::LinkedEventChainOpen => {
                         "its last transfer must not be linked"

@@ -12,9 +12,9 @@ use net::tigerbeetle::message::Reason;
 use net::tigerbeetle::operation::{self, BODY_BYTES_MAX, REGISTER_BYTES, REGISTERED_BYTES, Shape};
 use net::tigerbeetle::{Release, older};
 use shard::sessions;
-use transaction::carrier::Carrier;
 
 use crate::service::gateway::coordinator::closing::{self, Closing};
+use crate::service::gateway::coordinator::crossing::Crossings;
 use crate::service::gateway::coordinator::lookups::Lookups;
 use crate::service::gateway::limits::PARTS_MAX;
 use crate::service::gateway::once::{self, CREATE_ACCOUNTS_ONCE, CREATE_ACCOUNTS_TOLD};
@@ -28,6 +28,8 @@ pub(super) enum Phase {
     Session,
     /// Group 0 is registering a new session.
     Register,
+    /// Group 0 was at level 0, and is asked for something that it answers once it has risen.
+    Founding,
     /// Reads that show in which groups the request's transfers belong.
     Lookups(Lookups),
     /// The cluster's only group is executing the complete write.
@@ -54,7 +56,7 @@ impl Phase {
     /// after a group was busy.
     pub(super) fn pause_ns(&self) -> u64 {
         match self {
-            Self::Cross(crossings) => crossings.carrier.pause_ns(),
+            Self::Cross(crossings) => crossings.pause_ns(),
             Self::Close(closing) => closing.pause_ns,
             _ => 0,
         }
@@ -69,21 +71,6 @@ impl Phase {
     /// session was valid.
     pub(super) fn judges(&self) -> bool {
         matches!(self, Self::Register | Self::Whole | Self::Spread(_))
-    }
-}
-
-/// The state of a request's cross-group transactions, with the answers to the rest of the request.
-pub(super) struct Crossings {
-    pub(super) spread: Spread,
-    pub(super) answers: Vec<Bytes>,
-    pub(super) carrier: Carrier,
-    /// True once groups have answered a round of sub-requests for these transactions.
-    pub(super) has_begun: bool,
-}
-
-impl std::fmt::Debug for Crossings {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.spread.fmt(f)
     }
 }
 

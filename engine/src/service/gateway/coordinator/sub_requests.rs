@@ -118,7 +118,9 @@ impl Coordinator {
     /// Returns true if this answer of a core only means that the sub-request has to be repeated
     /// later.
     fn has_to_wait(&self, sub_request: &SubRequest, head: &ReplyHead, body: &[u8]) -> bool {
-        if head.status == Status::UnknownOperation && self.crosses(sub_request.in_flight) {
+        let is_founding = self.is_founding(sub_request.in_flight);
+        let needs_level = is_founding || self.crosses(sub_request.in_flight);
+        if head.status == Status::UnknownOperation && needs_level {
             // Followers of older versions refuse by their own state, which may be that of an empty
             // disk.
             let leader = self
@@ -127,7 +129,8 @@ impl Coordinator {
                 .filter(|_| head.leader != 0);
             let is_from_leader =
                 matches!(sub_request.state, SubRequestState::Asked(at, _) if Some(&at) == leader);
-            let is_final = is_from_leader && self.may_refuse_chains(sub_request.in_flight);
+            let is_final =
+                is_from_leader && (is_founding || self.may_refuse_chains(sub_request.in_flight));
             return !is_final && !is_planted(Mutant::AnyRefusalIsFinal);
         }
         // A write can pass admission and still find a table full, if requests admitted at the same
@@ -150,6 +153,11 @@ impl Coordinator {
         // A node of version 1 supports neither cross-group chains nor closing time.
         if status == Status::UnknownOperation && self.crosses(in_flight) {
             return self.do_not_cross(in_flight, out);
+        }
+        if status == Status::UnknownOperation && self.is_founding(in_flight) {
+            let asked = self.in_flight[&in_flight].sub_requests.clone();
+            self.forget(&asked);
+            return self.split(in_flight, now, out);
         }
         if status == Status::UnknownOperation && self.closes(in_flight) {
             return self.read_until(in_flight, 0, now, out);

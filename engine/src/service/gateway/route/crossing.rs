@@ -1,9 +1,9 @@
-//! Chains of transfers whose events belong to several groups.
+//! Chains that run as transactions, because they span groups or follow a chain that does.
 
 use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transfer::{Transfer, TransferFlags};
 
-use crate::service::gateway::route::CHAIN_ACROSS_GROUPS;
+use crate::service::gateway::route::{CHAIN_ACROSS_GROUPS, is_abroad};
 
 /// A chain of linked transfers that spans several groups.
 #[derive(Clone, Debug)]
@@ -14,24 +14,41 @@ pub struct Crossing {
     pub events: Vec<(u64, Transfer)>,
 }
 
-/// Pairs each event with its group, or returns the status with which each event is refused. A
-/// cross-group chain must be closed, and its transfers may have no flag but `linked`.
-pub(super) fn chain(events: &[Transfer], groups: &[u64]) -> Result<Vec<(u64, Transfer)>, Vec<u32>> {
-    match misfit(events) {
-        None => Ok(groups.iter().copied().zip(events.iter().copied()).collect()),
-        Some((at, status)) => Err(refused(events.len(), Some(at), status.number())),
+/// A chain's events, each with its group, or the statuses with which the events are refused.
+pub(super) type Placed = Result<Vec<(u64, Transfer)>, Vec<u32>>;
+
+/// Pairs each event with its group, unless the chain cannot run as a transaction.
+///
+/// Only intents in the local region allow other flags than `linked`. A chain that is not closed
+/// fails anyway, but one group would still judge its earlier events, and so does a local
+/// transaction.
+pub(super) fn chain(events: &[Transfer], groups: &[u64], has_intents: bool) -> Placed {
+    use CreateTransferStatus as S;
+    let refuse = |at, status: S| Err(refused(events.len(), Some(at), status.number()));
+    let (last, leaves) = (events.len() - 1, groups.iter().any(|one| is_abroad(*one)));
+    if events[last].flags().has(TransferFlags::LINKED) && (last == 0 || leaves || !has_intents) {
+        return refuse(last, S::LinkedEventChainOpen);
+    }
+    let placed = || groups.iter().copied().zip(events.iter().copied());
+    let is_misfit = |(group, event): (u64, Transfer)| {
+        let is_imported = leaves && event.flags().has(TransferFlags::IMPORTED);
+        is_imported || !is_plain(&event) && (is_abroad(group) || !has_intents)
+    };
+    match placed().position(is_misfit) {
+        Some(at) => refuse(at, S::FlagsAreMutuallyExclusive),
+        None => Ok(placed().collect()),
     }
 }
 
-/// Returns the first event that keeps a chain from spanning several groups, and its status.
-pub(super) fn misfit(events: &[Transfer]) -> Option<(usize, CreateTransferStatus)> {
-    let last = events.len() - 1;
-    if events[last].flags().has(TransferFlags::LINKED) {
-        return Some((last, CreateTransferStatus::LinkedEventChainOpen));
-    }
-    let others = TransferFlags(!TransferFlags::LINKED.0);
-    let misfit = events.iter().position(|event| event.flags().has(others))?;
-    Some((misfit, CreateTransferStatus::FlagsAreMutuallyExclusive))
+/// Returns whether a transfer has no other flag than `linked`.
+pub(super) fn is_plain(event: &Transfer) -> bool {
+    !event.flags().has(TransferFlags(!TransferFlags::LINKED.0))
+}
+
+/// Refuses a chain at the first event that leaves its group.
+pub(super) fn leaving(groups: &[u64]) -> Placed {
+    let first_elsewhere = groups.iter().position(|group| *group != groups[0]);
+    Err(refused(groups.len(), first_elsewhere, CHAIN_ACROSS_GROUPS))
 }
 
 /// Returns the statuses of a failed chain: `status` for the event at index `broken`, and
@@ -45,14 +62,20 @@ pub(super) fn refused(events: usize, broken: Option<usize>, status: u32) -> Vec<
 }
 
 impl Crossing {
+    /// Returns the index of the first event that is not in the group of the chain's first event.
+    pub(crate) fn first_elsewhere(&self) -> Option<usize> {
+        let mut groups = self.events.iter().map(|(group, _)| *group);
+        groups.position(|group| group != self.events[0].0)
+    }
+
     /// Returns the results that refuse this chain because a group does not support cross-group
     /// chains yet, as when one of its nodes runs version 1.
     pub(crate) fn not_yet(&self) -> Vec<CreateResult> {
-        let leaves = self
-            .events
-            .iter()
-            .position(|event| event.0 != self.events[0].0);
-        let statuses = refused(self.events.len(), leaves, CHAIN_ACROSS_GROUPS);
+        let statuses = refused(
+            self.events.len(),
+            self.first_elsewhere(),
+            CHAIN_ACROSS_GROUPS,
+        );
         let results = statuses.into_iter();
         results.map(|status| CreateResult::new(0, status)).collect()
     }

@@ -8,9 +8,9 @@ use crate::service::region::abroad::Abroad;
 pub(crate) struct Ledgers<'a> {
     pub(crate) groups: u64,
     pub(crate) abroad: Option<&'a Abroad>,
-    /// True if a ledger that the map lacks must be treated as possibly remote, because other nodes
-    /// may have a newer map.
-    pub(crate) doubts_the_map: bool,
+    /// True from level 5 on. A request's events then keep their order across groups, and a ledger
+    /// that the map lacks counts as possibly remote, because other nodes may have a newer map.
+    pub(crate) has_intents: bool,
 }
 
 impl Ledgers<'_> {
@@ -19,7 +19,7 @@ impl Ledgers<'_> {
         Self {
             groups,
             abroad: None,
-            doubts_the_map: false,
+            has_intents: false,
         }
     }
 
@@ -36,7 +36,7 @@ impl Ledgers<'_> {
         ledgers.map(group_of).collect()
     }
 
-    fn group_of(&self, ledger: u32) -> u64 {
+    pub(crate) fn group_of(&self, ledger: u32) -> u64 {
         match self.abroad {
             None => group_of(ledger, self.groups),
             Some(abroad) => abroad.group_of(ledger, self.groups),
