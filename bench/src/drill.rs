@@ -117,9 +117,9 @@ fn choose_time(script: &Script, sent: &[Sent], nth: u32, dice: &mut Dice) -> Opt
         (!times.is_empty()).then(|| dice.one_of(&times))
     };
     match nth % 4 {
-        // The chain is decided, and its second group has only reserved.
+        // The chain is decided, and its second group has only an intent.
         0 => draw(true),
-        // The chain is reserved, and not decided.
+        // The chain has intents, and is not decided.
         1 => Some(draw(true)? - 1),
         // Only the first transfer of the batch is older than the time.
         2 => draw(false),

@@ -240,7 +240,7 @@ pub const PROCEDURES: &[Fault] = &[
     Fault {
         name: "change-map",
         does: "Adds the decision cluster or the payee's region to the map node by node, and kills nodes that have the new map.",
-        holds: "All clusters become healthy, and nothing stays reserved.",
+        holds: "All clusters become healthy, and no transaction stays open.",
         strike: Strike::Procedure(ONE_DECIDER, regions::change_map),
     },
     Fault {

@@ -5,7 +5,7 @@
 //!   removes its temporary folder.
 
 use crate::clock::Clock;
-use crate::control::Control;
+use crate::control::{Control, Question};
 use crate::error::BenchError;
 use crate::host::Disk;
 use crate::options::Options;
@@ -13,6 +13,9 @@ use crate::ports::{free_ports, loopback};
 use crate::progress::Phase;
 use crate::relay::Links;
 use crate::target::{Node, Target};
+use ledger::instruction::operation::GET_OPEN_TRANSACTIONS;
+use ledger::transaction::OpenFilter;
+use net::request::{Consistency, Status};
 use rustix::event::{PollFd, PollFlags};
 use rustix::process::{Pid, PidfdFlags, Signal};
 use serde_json::Value;
@@ -24,6 +27,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 use tempfile::TempDir;
+use zerocopy::IntoBytes;
 
 /// The number of bytes at the end of a process's stderr that an error quotes.
 const STDERR_MAX: u64 = 4096;
@@ -325,6 +329,31 @@ impl Nodes {
         let find = |id| all.clone().flatten().find(|group| group["group"] == id);
         let groups = 0..self.target.groups;
         groups.map(|id| find(id).cloned()).collect()
+    }
+
+    /// Returns whether the leader of every group confirms that it has no open transaction. Balances
+    /// cannot show that, because an open chain changes none.
+    pub(crate) fn have_ended_all_chains(&self) -> bool {
+        let filter = OpenFilter {
+            before: u64::MAX.into(),
+            limit: 1.into(),
+            ..OpenFilter::default()
+        };
+        let is_idle = |node, group| {
+            let core = self.target.core_of(group);
+            let mut control =
+                Control::connect_within(&self.target, node, core, STATUS_TIMEOUT).ok()?;
+            let question = Question {
+                group,
+                operation: GET_OPEN_TRANSACTIONS,
+                consistency: Consistency::Linearizable,
+            };
+            let fill = |body: &mut [u8]| body.copy_from_slice(filter.as_bytes());
+            let reply = control.ask(question, size_of::<OpenFilter>(), fill).ok()?;
+            (reply.status == Status::Ok).then(|| control.records().is_empty())
+        };
+        (0..self.target.groups)
+            .all(|group| self.running().find_map(|node| is_idle(node, group)) == Some(true))
     }
 
     /// Runs the binary with these arguments, and returns its stdout followed by its stderr.

@@ -84,22 +84,18 @@ fn chains_over_groups_are_whole_while_leaders_are_killed() {
     check(&setup, &sent);
 }
 
-/// Checks that every chain is complete or absent, as its reply reported, and that the balances
-/// match.
+/// Checks that every chain is stored as it was sent or is absent, as its reply reported, and that
+/// the balances match.
 fn check(setup: &tb::Client, sent: &[Vec<bool>]) {
     let mut moved = vec![0; 1 + LEDGERS as usize];
     for (thread, happened) in (0..).zip(sent) {
         for (number, &told) in (0..).zip(happened) {
             let chain = chain(thread, number);
             let ids: Vec<u128> = chain.iter().map(|event| event.id).collect();
-            let found = block_on(setup.lookup_transfers(&ids))
-                .expect("an answer")
-                .len();
-            assert_eq!(
-                found,
-                if told { ids.len() } else { 0 },
-                "chain {number} of {thread}"
-            );
+            let mut found = block_on(setup.lookup_transfers(&ids)).expect("an answer");
+            found.iter_mut().for_each(|row| row.timestamp = 0);
+            let wanted = if told { &chain[..] } else { &[] };
+            assert_eq!(found, wanted, "chain {number} of {thread}");
             for event in chain.iter().filter(|_| told) {
                 moved[event.ledger as usize] += 1;
             }

@@ -8,6 +8,7 @@
 
 use crate::drill::load::{BATCH_MAX, Fate, Script, Sent, TIMEOUT, connect, failed};
 use crate::error::BenchError;
+use crate::proof::as_sent;
 use crate::roll::fleet::Fleet;
 use engine::LedgerClient;
 use ledger::account::Account;
@@ -50,10 +51,8 @@ pub(super) fn check(
     time: u64,
 ) -> Result<Tally, BenchError> {
     let client = connect(fleet)?;
-    let is_settled = |one: &Account| one.debits_pending.get() + one.credits_pending.get() == 0;
-    fleet.until("the end of all open chains", |_| {
-        let accounts = accounts(&client, script).ok()?;
-        accounts.iter().all(is_settled).then_some(())
+    fleet.until("the end of all open chains", |fleet| {
+        fleet.nodes.have_ended_all_chains().then_some(())
     })?;
     let (mut tally, mut wrong) = (Tally::default(), BTreeMap::new());
     let mut sums = vec![[0; 2]; script.last_account() as usize + 1];
@@ -87,7 +86,8 @@ pub(super) fn check(
     }
     let is_right = |one: &&Account| {
         let balances = [one.debits_posted.get(), one.credits_posted.get()];
-        sums.get(one.id.get() as usize) == Some(&balances)
+        let pending = [one.debits_pending.get(), one.credits_pending.get()];
+        sums.get(one.id.get() as usize) == Some(&balances) && pending == [0; 2]
     };
     let right = accounts(&client, script)?.iter().filter(is_right).count();
     if let wrong @ 1.. = script.last_account() - right as u64 {
@@ -110,17 +110,12 @@ fn accounts(client: &LedgerClient, script: &Script) -> Result<Vec<Account>, Benc
 
 /// Compares a request with the rows that a cluster of this time has for it, and names the fault.
 fn judge(fate: Fate, wanted: &[Transfer], rows: &[Transfer], time: u64) -> Option<&'static str> {
-    // A chain's transfers are stored as the posts of reservations, with other flags.
-    let booking = |one: &Transfer| {
-        let accounts = [one.debit_account_id, one.credit_account_id];
-        (one.id, one.ledger, accounts, one.amount)
-    };
     let first = rows.first().map(|row| row.timestamp.get());
     match (fate, first) {
         (Fate::Created(acknowledged), None) if acknowledged <= time => Some("are missing"),
         (_, None) => None,
         _ if rows.len() < wanted.len() => Some("are there only in part"),
-        _ if !rows.iter().map(booking).eq(wanted.iter().map(booking)) => Some("have other fields"),
+        _ if !rows.iter().map(as_sent).eq(wanted.iter().copied()) => Some("have other fields"),
         (Fate::Refused, _) => Some("were refused and are there"),
         (_, Some(first)) if first > time => Some("are later than the time"),
         (Fate::Created(acknowledged), Some(first)) if acknowledged != first => {
@@ -137,6 +132,8 @@ fn a_request_must_be_whole_up_to_the_time_and_absent_after_it() {
     let mut rows = wanted;
     (rows[0].timestamp, rows[1].timestamp) = (10.into(), 20.into());
     let altered = [rows[0], rows[1].with_amount(6)];
+    let mut flagged = rows;
+    flagged[1].flags = 4.into();
     for (fate, rows, time, fault) in [
         (Created(10), &rows[..], 10, None),
         (Created(10), &[], 9, None),
@@ -147,6 +144,7 @@ fn a_request_must_be_whole_up_to_the_time_and_absent_after_it() {
         (Created(10), &rows[..1], 10, Some("are there only in part")),
         (InDoubt, &rows[1..], 30, Some("are there only in part")),
         (Created(10), &altered, 10, Some("have other fields")),
+        (Created(10), &flagged, 10, Some("have other fields")),
         (Refused, &rows, 10, Some("were refused and are there")),
         (Created(10), &rows, 9, Some("are later than the time")),
         (InDoubt, &rows, 9, Some("are later than the time")),

@@ -334,19 +334,16 @@ impl Bank {
         })
     }
 
-    /// Stops the payers, and waits until no money is reserved. After a loss under load a decision
-    /// may be gone; then a region may keep reservations if it reports them as stuck.
+    /// Stops the payers, and waits until no transaction is open. After a loss under load a decision
+    /// may be gone; then a region may keep open transactions if it reports them as stuck.
     pub(super) fn settle(&mut self) -> Result<(), Trouble> {
         self.payers.stop()?;
         let may_be_stuck = self.losses.iter().any(|loss| loss.was_under_load);
         for region in REGIONS {
-            let mut session = self.session(region)?;
-            self.until("nothing stays reserved", |bank| {
-                let accounts = look_up_accounts(&mut session, region)?;
-                let reserved: u128 = accounts.iter().map(|one| one.debits_pending.get()).sum();
-                let is_settled =
-                    reserved == 0 || may_be_stuck && bank.reports(region, "transaction_stuck");
-                Ok((!is_settled).then(|| format!("{} holds {reserved}", NAMES[region])))
+            self.until("no transaction stays open", |bank| {
+                let is_settled = bank.clusters[region].nodes.have_ended_all_chains()
+                    || may_be_stuck && bank.reports(region, "transaction_stuck");
+                Ok((!is_settled).then(|| format!("{} has some, or no leader", NAMES[region])))
             })?;
         }
         Ok(())
@@ -364,7 +361,7 @@ impl Bank {
     pub(super) fn judge_answers(&mut self) -> Result<u64, Trouble> {
         self.settle()?;
         let payments = self.payers.payments();
-        // If one reservation is stuck, `settle` returns while others may still be resolved. Two
+        // If one transaction is stuck, `settle` returns while others may still be resolved. Two
         // equal readings in a row show that the ledgers did not change while they were read.
         let mut books = self.read_books(&payments)?;
         self.until("the ledgers stop changing", |bank| {

@@ -231,7 +231,7 @@ impl WorldReport {
                 "proven: every payment is whole, absent or in suspense, and debts agree".to_owned()
             }
             true => {
-                "proven: every payment is whole or absent, nothing is reserved, and debts agree"
+                "proven: every payment is whole or absent, none is open, and debts agree"
                     .to_owned()
             }
             false => format!("NOT PROVEN: {}", self.faults.join("; ")),

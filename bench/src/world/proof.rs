@@ -1,29 +1,32 @@
-//! The verification after the load: no money is reserved, every payment is complete or absent, and
-//! the debts between regions match. After a loss, a partial payment must be listed and in suspense.
+//! The verification after the load: no transaction is open, every payment is stored as it was sent
+//! or is absent, and the debts between regions match. After a loss, a partial payment must be listed
+//! and in suspense.
 
 use crate::error::BenchError;
+use crate::proof::as_sent;
 use crate::world::bank::{Bank, SUSPENSE, owed};
-use crate::world::load::Payment;
+use crate::world::check_stopped;
+use crate::world::load::{Payment, transfers};
 use crate::world::loss::Loss;
 use ledger::account::Account;
 use ledger::transfer::Transfer;
-use net::tigerbeetle::client::Client;
 use net::tigerbeetle::operation::{LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS};
-use std::collections::BTreeSet;
 use std::time::Duration;
 use zerocopy::little_endian::U128;
 
-/// The largest number of checks for open reservations, which normally end within seconds.
+/// The largest number of checks for open transactions, which normally end within seconds.
 const CHECKS: u32 = 240;
 const POLL: Duration = Duration::from_millis(250);
+/// The number of transfers that are looked up and compared at a time.
+const LOOKUPS_MAX: usize = 8_000;
 
 /// The accounts and transfers of a region after the load.
 struct Books {
     /// The index of the region.
     at: usize,
     accounts: Vec<Account>,
-    /// The ids of the payments' transfers that the region has.
-    transfers: BTreeSet<u128>,
+    /// The ids of the payments' transfers that the region has, in ascending order.
+    transfers: Vec<u128>,
 }
 
 /// Verifies the ledgers of all regions, and returns a description of each error.
@@ -34,6 +37,14 @@ pub(crate) fn check(
 ) -> Result<Vec<String>, BenchError> {
     let mut faults = Vec::new();
     let keepers = (0..bank.regions.len()).filter(|at| !bank.regions[*at].decides);
+    for at in keepers.clone() {
+        if !settle(bank, at)? {
+            let name = &bank.regions[at].name;
+            faults.push(format!(
+                "{name}: a payment is still open a minute after the load"
+            ));
+        }
+    }
     let books = keepers.map(|at| look(bank, at, payments, &mut faults));
     let books = books.collect::<Result<Vec<Books>, _>>()?;
     for debtor in &books {
@@ -68,7 +79,7 @@ fn judge(books: &[Books], payments: &[Payment], loss: Option<&Loss>) -> Vec<Stri
     for payment in payments {
         let second = payment.id + u128::from(payment.from != payment.to);
         let parts = [(payment.to, second), (payment.from, payment.id)];
-        let are_there = parts.map(|(at, id)| books[at].transfers.contains(&id));
+        let are_there = parts.map(|(at, id)| books[at].transfers.binary_search(&id).is_ok());
         let is_lost = loss.is_some_and(|loss| {
             let [restored, killed] = loss.period;
             let answered = payment.due_ns + payment.latency_ns;
@@ -119,8 +130,7 @@ impl Books {
     }
 }
 
-/// Reads the accounts and transfers of a region once it has no reservations, and adds the errors
-/// within that region to `faults`.
+/// Reads the accounts and transfers of a region, and adds the errors within that region to `faults`.
 fn look(
     bank: &Bank,
     at: usize,
@@ -130,12 +140,10 @@ fn look(
     let region = &bank.regions[at];
     let client = (3 << 64) + at as u128;
     let mut customer = bank.register(at, client)?;
-    let (accounts, is_settled) = settled(bank, at, &mut customer)?;
-    if !is_settled {
-        faults.push(format!(
-            "{}: money is still reserved a minute after the load",
-            region.name
-        ));
+    let ids: Vec<U128> = bank.accounts(at).into_iter().map(U128::new).collect();
+    let accounts: Vec<Account> = customer.request(LOOKUP_ACCOUNTS, &ids)?;
+    if (accounts.iter()).any(|one| one.debits_pending != 0 || one.credits_pending != 0) {
+        faults.push(format!("{}: an account has a pending amount", region.name));
     }
     let debits: u128 = accounts.iter().map(|one| one.debits_posted.get()).sum();
     let credits: u128 = accounts.iter().map(|one| one.credits_posted.get()).sum();
@@ -145,38 +153,48 @@ fn look(
             region.name
         ));
     }
-    let own = payments
-        .iter()
-        .filter(|payment| payment.from == at || payment.to == at);
-    let ids = own.flat_map(|payment| [payment.id, payment.id + 1]);
-    let ids: Vec<U128> = ids.map(U128::new).collect();
-    let found: Vec<Transfer> = customer.request(LOOKUP_TRANSFERS, &ids)?;
-    let transfers = found.iter().map(|transfer| transfer.id.get()).collect();
+    let sent = |one: &Payment| transfers(one.id, &bank.regions[one.from], &bank.regions[one.to]);
+    let mut own = (payments.iter().flat_map(sent)).filter(|one| one.ledger == region.ledger());
+    let (mut stored, mut altered) = (Vec::new(), 0);
+    loop {
+        check_stopped(&bank.stopped)?;
+        let wanted: Vec<Transfer> = own.by_ref().take(LOOKUPS_MAX).collect();
+        if wanted.is_empty() {
+            break;
+        }
+        let ids: Vec<U128> = wanted.iter().map(|one| one.id).collect();
+        let found: Vec<Transfer> = customer.request(LOOKUP_TRANSFERS, &ids)?;
+        // A lookup keeps the order of its ids.
+        let mut rest = wanted.into_iter();
+        for row in &found {
+            altered += usize::from(rest.find(|one| one.id == row.id) != Some(as_sent(row)));
+            stored.push(row.id.get());
+        }
+    }
+    if altered > 0 {
+        let name = &region.name;
+        faults.push(format!(
+            "{name}: {altered} transfers are not stored as they were sent"
+        ));
+    }
+    stored.sort_unstable();
     Ok(Books {
         at,
         accounts,
-        transfers,
+        transfers: stored,
     })
 }
 
-/// Polls the accounts of a region until none has a reservation, or until a timeout. Returns them,
-/// and whether all reservations have ended.
-fn settled(
-    bank: &Bank,
-    at: usize,
-    customer: &mut Client,
-) -> Result<(Vec<Account>, bool), BenchError> {
-    let ids: Vec<U128> = bank.accounts(at).into_iter().map(U128::new).collect();
-    let mut accounts: Vec<Account> = Vec::new();
+/// Waits until a region has no open transaction, and returns false after a timeout.
+fn settle(bank: &Bank, at: usize) -> Result<bool, BenchError> {
     for _ in 0..CHECKS {
-        accounts = customer.request(LOOKUP_ACCOUNTS, &ids)?;
-        let pending = |one: &Account| one.debits_pending.get() + one.credits_pending.get();
-        if accounts.iter().all(|one| pending(one) == 0) {
-            return Ok((accounts, true));
+        if bank.regions[at].nodes().have_ended_all_chains() {
+            return Ok(true);
         }
+        check_stopped(&bank.stopped)?;
         std::thread::park_timeout(POLL);
     }
-    Ok((accounts, false))
+    Ok(false)
 }
 
 #[test]
@@ -202,12 +220,7 @@ fn a_payment_may_be_lost_only_with_its_region_and_partial_only_in_suspense() {
             vec![suspense],
             has_second.then_some(17).into_iter().collect(),
         );
-        judge(
-            &[books(0, Vec::new(), BTreeSet::new()), payee],
-            &[payment],
-            loss,
-        )
-        .join("; ")
+        judge(&[books(0, Vec::new(), Vec::new()), payee], &[payment], loss).join("; ")
     };
     let loss = |at, period, listed: &[u128]| Loss {
         at,
