@@ -11,7 +11,7 @@ use ledger::instruction::{OPERATIONS, operation as op};
 use ledger::ledger::Ledger;
 use ledger::limits::{Limits, SAFE_RETRIES_LEVEL};
 use ledger::period::{Moment, SumsFilter};
-use ledger::transaction::{OpenFilter, Reserve, Resolve, number};
+use ledger::transaction::{OpenFilter, Reserve, Resolve, number, reservation_id};
 use ledger::transfer::{Transfer, TransferFlags};
 use raft::ids::Index;
 use raft::state_machine::{Command, QueryProgress, QuerySlice, StateMachine};
@@ -221,7 +221,7 @@ impl Bank {
         (open.before, open.limit) = (u64::MAX.into(), limit);
         match operation {
             op::LOOKUP_ACCOUNTS => many(400, |bank| bank.account().as_bytes().to_vec()),
-            op::LOOKUP_TRANSFERS => many(30, |bank| {
+            op::LOOKUP_TRANSFERS | op::FIND_USED_IDS => many(30, |bank| {
                 let id = (bank.ids + 60).saturating_sub(bank.below(200));
                 u128::from(id).as_bytes().to_vec()
             }),
@@ -232,6 +232,10 @@ impl Bank {
             }),
             op::GET_TRANSACTION_STATES => many(60, |bank| bank.resolve().as_bytes().to_vec()),
             op::LOOKUP_PAYMENTS => many(60, |bank| bank.resolve().number.as_bytes().to_vec()),
+            op::LOOKUP_PAYMENT_TRANSFERS => many(60, |bank| {
+                let id = reservation_id(bank.resolve().number.get(), 0);
+                id.as_bytes().to_vec()
+            }),
             op::GET_POSTED_PAYMENTS => ledger::payment::PostedFilter::default().as_bytes().to_vec(),
             op::GET_RESERVED => 1_u64.to_le_bytes().to_vec(),
             op::GET_ACCOUNT_TRANSFERS | op::GET_ACCOUNT_BALANCES => account.as_bytes().to_vec(),

@@ -193,12 +193,12 @@ impl Border<'_> {
 }
 
 /// Returns the facts that a region may state about its chain: the fingerprint, the number of
-/// groups, a gate of its own, and the wish for an intent in the order of the request.
+/// groups, a gate of its own, and the order of the request.
 fn allowed_context(from: &Region, stated: &Context) -> Context {
     let (mut context, gate) = (Context::default(), stated.gate.get());
     context.fingerprint = stated.fingerprint;
     context.groups = stated.groups;
-    context.flags = stated.flags & (Context::INTENT | Context::FOLLOWS);
+    context.flags = stated.flags & Context::FOLLOWS;
     if address::cluster(gate) == from.cluster as u32 && address::group(gate) < from.groups {
         context.gate = stated.gate;
     }

@@ -1,5 +1,5 @@
-//! The transaction coordinator, which runs two-phase commit for all cross-group chains of one
-//! client request.
+//! The coordinator below level 5, which runs two-phase commit with reservations for all cross-group
+//! chains of one client request.
 //!
 //! - Each round batches the sub-requests of all chains by group.
 //! - Chains that conflict with each other run one after the other ([`crate::waves`]).
@@ -42,8 +42,6 @@ pub struct Carrier {
     chains: Vec<Running>,
     waves: Vec<u32>,
     round: Round,
-    /// Unsent notifications that release the remote reservations of attempts that were restarted.
-    early_news: Vec<Ask>,
 }
 
 impl Carrier {
@@ -62,27 +60,7 @@ impl Carrier {
             waves: waves::of_chains(events.iter().map(|events| &events[..])),
             chains,
             round: Round::new(after),
-            early_news: Vec::new(),
         }
-    }
-
-    /// Allows each chain several attempts, which requires level 5 in the groups of the client's
-    /// region. A chain then waits for any other request that holds its ids. If a decision cluster
-    /// does not respond, the chain fails over to the next one in `deciders`.
-    ///
-    /// After each round, the caller must wait for [`Self::pause_ns`] and send the notifications
-    /// from [`Self::take_early_news`].
-    #[must_use]
-    pub fn with_retries(mut self, deciders: &[u64]) -> Self {
-        self.chains.iter_mut().for_each(Running::allow_retries);
-        self.round.deciders = deciders.to_vec();
-        self
-    }
-
-    /// Returns the notifications that release what earlier attempts have reserved in other regions.
-    /// Their answers are not awaited.
-    pub fn take_early_news(&mut self) -> Vec<Ask> {
-        std::mem::take(&mut self.early_news)
     }
 
     /// Returns the requests of the next round. The list is empty when all chains have ended.
@@ -94,11 +72,10 @@ impl Carrier {
         };
         let mut asks = Vec::new();
         self.round.begin();
-        for (at, chain) in self.chains.iter_mut().enumerate() {
+        for (at, chain) in self.chains.iter().enumerate() {
             if self.waves[at] != wave {
                 continue;
             }
-            chain.begin(&self.round.deciders);
             for question in chain.questions(self.round.after, |_| false) {
                 self.round.ask(at, &question, &mut asks);
             }
@@ -124,15 +101,7 @@ impl Carrier {
     /// Fails if the number of answers is wrong, or if an answer from the local cluster does not
     /// match its request.
     pub fn answered<B: AsRef<[u8]>>(&mut self, answers: &[B]) -> Result<(), Garbled> {
-        for chain in self.round.answered(&mut self.chains, answers)? {
-            let chain = &mut self.chains[chain];
-            if let Some(next) = chain.next_attempt() {
-                for question in std::mem::replace(chain, next).news() {
-                    put(&question, &mut self.early_news);
-                }
-            }
-        }
-        Ok(())
+        self.round.answered(&mut self.chains, answers).map(drop)
     }
 
     /// Returns whether a group was busy, in which case the next round should wait a few

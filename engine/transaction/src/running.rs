@@ -7,7 +7,7 @@
 //! Reserve --> ReserveAbroad --> Gate --> Decide --> Follow --> Done
 //! ```
 //!
-//! The *gate* is the chain's first group in the client's region. A chain with retries (level 5)
+//! The *gate* is the chain's first group in the client's region. A chain with intents (level 5)
 //! goes through the step `Gate` if another cluster decides, or if the chain is aborted before the
 //! gate has reserved. Such a chain starts another attempt if, and only if, the gate's record says
 //! [`RESTARTED`]. All coordinators of a request therefore agree on whether it has ended.
@@ -24,7 +24,7 @@ pub(crate) use self::questions::Question;
 use crate::carrier::Across;
 use crate::mutants::{Mutant, is_planted};
 use crate::part::Part;
-use crate::{Garbled, address, numbers};
+use crate::{Garbled, address};
 
 /// The number of "busy" answers from local groups after which a chain fails. With the pauses
 /// between retries, they take a few seconds.
@@ -36,9 +36,6 @@ const BUSY_ABROAD_MAX: u32 = 20;
 /// while another transaction holds its ids. It must release them long before a resolver considers
 /// it abandoned.
 const HELD_ROUNDS_MAX: u32 = 8;
-/// The maximum number of attempts for one chain between regions. Without it, a remote region that
-/// keeps holding the chain's ids could cause endless restarts.
-const ATTEMPTS_MAX: u32 = 64;
 /// The status of a chain that is aborted although none of its events violated a rule.
 pub(crate) const GIVEN_UP: u32 = CreateTransferStatus::PendingTransferExpired.number();
 /// The status of an attempt that is aborted so that the next attempt can start. Clients never see
@@ -79,17 +76,6 @@ pub(crate) enum Wait {
 /// The reason why a chain failed: the index of the failed event, and its status.
 type Reason = (usize, u32);
 
-/// The state that a chain with retries takes from one attempt to the next.
-struct Retries {
-    fingerprint: u64,
-    attempts: u32,
-    /// True until the attempt sends its first request. Until then its decider can still be chosen.
-    is_new: bool,
-    /// The part whose ids another transaction held during the previous attempt. It is reserved
-    /// before all others, so that the chain holds nothing while it waits.
-    contended: Option<usize>,
-}
-
 /// The coordinator's state for the current attempt of one chain.
 pub(crate) struct Running {
     number: u128,
@@ -109,8 +95,8 @@ pub(crate) struct Running {
     broken: Option<Reason>,
     busy: u32,
     held_rounds: u32,
-    retries: Option<Retries>,
-    /// The chain's relation to its request, if it runs in a [`crate::sequence::Sequence`].
+    /// The state of a chain that runs in a [`crate::sequence::Sequence`]. Without it, the chain has
+    /// reservations instead of intents, and a single attempt.
     order: Option<Order>,
 }
 
@@ -145,62 +131,12 @@ impl Running {
             broken: None,
             busy: 0,
             held_rounds: 0,
-            retries: None,
             order: None,
         };
         if let Some(decider) = across.and_then(|across| across.decider) {
             running.decides(decider);
         }
         running
-    }
-
-    /// Lets the chain take several attempts.
-    pub(crate) fn allow_retries(&mut self) {
-        self.retries = Some(Retries {
-            fingerprint: numbers::fingerprint(self.events.iter()),
-            attempts: 1,
-            is_new: true,
-            contended: None,
-        });
-    }
-
-    /// Assigns the first of `deciders` to a cross-region attempt with retries, if the attempt has
-    /// not sent any request yet.
-    pub(crate) fn begin(&mut self, deciders: &[u64]) {
-        let is_new =
-            (self.retries.as_mut()).is_some_and(|retries| std::mem::take(&mut retries.is_new));
-        if let Some(decider) = deciders.first().filter(|_| is_new && self.across.is_some()) {
-            self.parts.retain(|part| !part.places.is_empty());
-            self.decides(*decider);
-        }
-    }
-
-    /// Returns the next attempt, if this one ended with a restart and the limit on attempts has not
-    /// been reached.
-    pub(crate) fn next_attempt(&self) -> Option<Self> {
-        let retries = self.retries.as_ref()?;
-        let is_restarted = self.is_done() && self.restarts_at(self.parts[self.gate].status());
-        if !is_restarted || !self.persists() && retries.attempts >= ATTEMPTS_MAX {
-            return None;
-        }
-        let mut groups = vec![0; self.parts.iter().map(|part| part.places.len()).sum()];
-        for part in &self.parts {
-            part.places
-                .iter()
-                .for_each(|place| groups[*place] = part.group);
-        }
-        let number = numbers::next(self.number, retries.fingerprint);
-        let contended = |part: &Part| part.is_held && !part.is_abroad;
-        Some(Self {
-            retries: Some(Retries {
-                attempts: retries.attempts.saturating_add(1),
-                is_new: true,
-                contended: self.parts.iter().position(contended),
-                ..*retries
-            }),
-            order: self.order.map(Order::renewed),
-            ..Self::new(number, self.events.clone(), &groups, self.across)
-        })
     }
 
     /// Makes this group the decider. If it has no events in the chain, it is added as a part that
@@ -248,7 +184,7 @@ impl Running {
         }
         if is_reserving {
             let is_held = state == State::Busy && answer.status.get() == HELD;
-            part.is_held = is_held && self.retries.is_some();
+            part.is_held = is_held && self.order.is_some();
         }
         if state == State::Busy {
             return Ok(self.busy(at));
@@ -332,7 +268,7 @@ impl Running {
             Step::Decide => self.outcome_at(self.decider).or_else(|| {
                 // If this coordinator cannot reach the decider, a resolver that can may already
                 // have applied the outcome at the gate.
-                self.retries.as_ref()?;
+                self.order?;
                 self.outcome_at(self.gate)
             }),
             Step::Follow | Step::Done => None,
@@ -445,7 +381,7 @@ impl Running {
             self.broken = None;
         }
         let (gate, decider) = (&self.parts[self.gate], &self.parts[self.decider]);
-        let step = match (&self.retries, gate.state(), decider.state()) {
+        let step = match (self.order, gate.state(), decider.state()) {
             // The gate's record belongs to a different chain with the same number, so it says
             // nothing about the other parts.
             (Some(_), Some(State::Refused), _) if gate.status() == RESTARTED => Step::Done,
@@ -486,18 +422,18 @@ impl Running {
             self.decides(decider);
             self.is_redirected = true;
         }
-        let has_retries = self.retries.is_some();
+        let has_intents = self.order.is_some();
         let mut differs = (address::cluster(recorded) != 0) != self.across.is_some();
         for part in &mut self.parts {
             if part.is_reserved() && part.decider() != Some(recorded) {
-                // Without retries there is no gate that could withdraw the transaction, so this
+                // Without intents there is no gate that could withdraw the transaction, so this
                 // part is left to the decider that it recorded.
-                part.is_left = !has_retries;
+                part.is_left = !has_intents;
                 differs = true;
             }
         }
         if differs {
-            let status = if has_retries { RESTARTED } else { GIVEN_UP };
+            let status = if has_intents { RESTARTED } else { GIVEN_UP };
             self.broken.get_or_insert((0, status));
         }
     }

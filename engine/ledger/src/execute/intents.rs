@@ -22,7 +22,8 @@ use crate::records::account::Account;
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::row::{Ending, Record};
 use crate::records::status::{CreateAccountStatus, CreateTransferStatus};
-use crate::records::transaction::{Answer, Context, HELD, Reserve, Resolve, State, TELL};
+use crate::records::transaction::{Answer, Context, Reserve, Resolve, State};
+use crate::records::transaction::{DELEGATE, HELD, TELL, WITHDRAW};
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
@@ -205,6 +206,14 @@ impl Transacting<'_> {
         record.ending = Some(ending);
         self.note(number, record);
         record.answer(ending)
+    }
+
+    /// Records that the gate of an open transaction was asked, and returns whether the action ends
+    /// the transaction. A delegation never does, and a withdrawal only before any delegation.
+    fn may_end(&mut self, number: u128, action: u32) -> bool {
+        let was_undelegated = self.books.transactions.undelegated.remove(&number);
+        let may_withdraw = was_undelegated || is_planted(Mutant::WithdrawsAfterDelegation);
+        action != DELEGATE && (action != WITHDRAW || may_withdraw)
     }
 
     fn post(&mut self, head: &IntentHead, events: &[Transfer]) {

@@ -47,9 +47,8 @@ pub(crate) struct Transacting<'a> {
 impl Transacting<'_> {
     /// Reserves this group's events of a transaction atomically, and records the result.
     pub(crate) fn reserve(&mut self, head: &Reserve, own: &[Transfer]) -> Answer {
-        let context = head.context();
-        let has_intent = self.books.has_safe_retries && context.has(Context::INTENT);
-        self.is_queued &= has_intent && context.has(Context::FOLLOWS);
+        let has_intent = makes_intent(self.books, head);
+        self.is_queued &= has_intent && head.context().has(Context::FOLLOWS);
         let answer = match self.books.record_of(head.number.get()) {
             Some(record) => self.reserve_again(head, own, &record),
             None if self.is_queued => Answer::new(State::Busy, self.at.first).because(0, QUEUED),
@@ -62,10 +61,6 @@ impl Transacting<'_> {
 
     fn store_reservations(&mut self, head: &Reserve, own: &[Transfer]) -> Answer {
         let number = head.number.get();
-        let context = match self.books.has_safe_retries {
-            true => head.context(),
-            false => Context::default(),
-        };
         if let Some(answer) = self.has_to_wait(number, own) {
             return answer;
         }
@@ -81,15 +76,8 @@ impl Transacting<'_> {
             refusal: broken.map(|(event, status)| (event as u32, status.number())),
             first_group: head.first_group.get(),
             events: own.len() as u32,
-            fingerprint: context.fingerprint.get(),
-            gate: context.gate.get(),
-            partner: context.partner.get(),
-            groups: context.groups.get(),
             ..Record::default()
         };
-        if broken.is_none() && context.has(Context::GATE) {
-            self.books.transactions.undelegated.insert(number);
-        }
         if record.refusal.is_none() || !is_planted(Mutant::RefusalForgotten) {
             self.note(number, record);
         }
@@ -232,25 +220,12 @@ impl Transacting<'_> {
         if is_planted(Mutant::DecidedAgain) && !is_open && action == 1 {
             return Answer::new(State::Posted, self.at.first);
         }
-        if !is_open || action == TELL || !self.may_end(number, action) {
+        // Only an intent can be a gate, so a delegation or a withdrawal ends no reservation.
+        if !is_open || action >= TELL {
             return answer;
         }
-        // If the fingerprints differ, the decider has posted a different chain under this number.
-        // It will never post this one, so this one is voided.
-        let posts = action == 1 && !differ(asked.fingerprint(), record.fingerprint);
-        let (event, status) = match action {
-            1 => (0, CreateTransferStatus::PendingTransferExpired.number()),
-            _ => (asked.event.get(), asked.status.get()),
-        };
-        self.end(number, &record, Some((event, status)).filter(|_| !posts))
-    }
-
-    /// Records that the gate of an open transaction was asked, and returns whether the action ends
-    /// the transaction. A delegation never does, and a withdrawal only before any delegation.
-    pub(super) fn may_end(&mut self, number: u128, action: u32) -> bool {
-        let was_undelegated = self.books.transactions.undelegated.remove(&number);
-        let may_withdraw = was_undelegated || is_planted(Mutant::WithdrawsAfterDelegation);
-        action != DELEGATE && (action != WITHDRAW || may_withdraw)
+        let broken = (action == 0).then(|| (asked.event.get(), asked.status.get()));
+        self.end(number, &record, broken)
     }
 
     /// Posts the reservations of an open transaction. If `broken` gives a failed event and its
@@ -274,11 +249,9 @@ impl Transacting<'_> {
             return Answer::new(State::Void, first).because(event, status);
         }
         if self.books.has_safe_retries {
-            for partner in [record.first_group, record.gate, record.partner] {
-                self.books.partners.posted(partner, number, first);
-            }
+            (self.books.partners).posted(record.first_group, number, first);
         }
-        posted(record, first, (events.len() > 1).then_some(next))
+        posted(first, (events.len() > 1).then_some(next))
     }
 
     /// Voids a transaction that this group has never seen. The record acts as a tombstone, which
@@ -370,7 +343,7 @@ impl Books {
             Some(Ended::Posted) => {
                 let time = |of: Transfer| self.stored(of.pending_id.get()).1.timestamp.get();
                 let second = || time(self.stored(id(number, Part::Reservation, 1)).1);
-                posted(record, time(reservation), (record.events > 1).then(second))
+                posted(time(reservation), (record.events > 1).then(second))
             }
             Some(Ended::Voided | Ended::Expired) => {
                 let (_, void) = self.stored(id(number, Part::Void, 0));
@@ -421,6 +394,11 @@ impl Books {
     }
 }
 
+/// Returns whether a request to reserve gets an intent. Coordinators below level 5 send no context.
+fn makes_intent(books: &Books, head: &Reserve) -> bool {
+    books.has_safe_retries && head.context().fingerprint != 0
+}
+
 /// Returns the answer at the time `now` for a transaction whose reservations are open.
 fn reserved(record: &Record, now: u64) -> Answer {
     Answer {
@@ -442,7 +420,7 @@ const fn rows_for(own: &[Transfer]) -> usize {
 
 /// Returns whether the transaction is new and the transfer table has too little capacity for it.
 pub(crate) fn lacks_room(books: &Books, head: &Reserve, own: &[Transfer]) -> bool {
-    let rows = match books.has_safe_retries && head.context().has(Context::INTENT) {
+    let rows = match makes_intent(books, head) {
         true => 1,
         false => rows_for(own),
     };
@@ -450,9 +428,8 @@ pub(crate) fn lacks_room(books: &Books, head: &Reserve, own: &[Transfer]) -> boo
 }
 
 /// Builds the answer for a posted transaction from the timestamps of the group's first two events.
-fn posted(record: &Record, first: u64, second: Option<u64>) -> Answer {
+fn posted(first: u64, second: Option<u64>) -> Answer {
     Answer {
-        first_group: record.fingerprint.into(),
         skipped: second
             .map_or(0, |second| (second - first - 1) as u32)
             .into(),

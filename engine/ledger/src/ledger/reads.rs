@@ -67,7 +67,7 @@ impl Ledger {
             Read::GetTransactionStates(_) => transactions::states(books, self.timestamp),
             Read::GetPostedPayments(filter) => payments::posted(books, filter),
             Read::LookupPayments(_) => payments::lookup(books),
-            Read::LookupPaymentTransfers(_) => payments::transfers(),
+            Read::LookupPaymentTransfers(_) => payments::transfers(books),
             Read::FindUsedIds(_) => transfers::used_ids(books),
             Read::GetCreditLimits(filter) => credit_limits::of_account(books, filter),
             Read::Audit(()) => audit::begin(books, self.timestamp, self.digest()),

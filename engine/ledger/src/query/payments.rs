@@ -113,25 +113,32 @@ pub(crate) fn lookup(books: &Books) -> Box<dyn Cursor> {
 }
 
 /// Begins `lookup_payment_transfers`, which skips the ids of unknown events.
-pub(crate) fn transfers() -> Box<dyn Cursor> {
-    each_id(reservation)
+pub(crate) fn transfers(books: &Books) -> Box<dyn Cursor> {
+    let end = books.transfers.len();
+    each_id(move |books, id| reservation(books, id, end))
 }
 
 /// Returns the reservation with this id, or an intent's transfer in the form of that reservation.
-/// Its amount is what the transfer posts.
-fn reservation(books: &Books, id: u128) -> Option<Transfer> {
+/// Its amount is what the transfer posts. Reservations count only in the first `rows` rows.
+fn reservation(books: &Books, id: u128, rows: usize) -> Option<Transfer> {
     let (number, place) = (number_of(id), place_of(id));
-    let record = books.record_of(number)?;
+    let record = books.record_of(number);
+    let record = record.filter(|_| id == reservation_id(number, place))?;
     if !record.is_of_intent() {
-        return Some(books.transfers.row(books.transfers.find_transfer(id)?));
+        let row = books.transfers.find_transfer(id)?;
+        return ((row.0 as usize) < rows).then(|| books.transfers.row(row));
     }
     let transfer = match books.transactions.intents.get(number) {
         Some(intent) => *intent.transfers().get(place)?,
+        // The rows before the record of a chain of accounts belong to others.
+        None if record.first_group >> 32 == 0 => return None,
         None if record.refusal.is_some() || place >= record.events as usize => return None,
         None => {
             let end = books.transfers.row_of(number)?.0 as usize;
             let first = end.checked_sub(record.events as usize)?;
-            books.transfers.row(TransferRow::new(first + place))
+            let row = TransferRow::new(first + place);
+            let is_transfer = books.transfers.event(row).kind() == RowKind::Transfer;
+            is_transfer.then(|| books.transfers.row(row))?
         }
     };
     let posts_nothing = TransferFlags::PENDING | TransferFlags::VOID_PENDING_TRANSFER;

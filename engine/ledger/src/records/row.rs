@@ -38,7 +38,7 @@ pub(crate) struct Record {
     /// The number of the transaction's events in this group.
     pub(crate) events: u32,
     /// The chain's fingerprint, gate, partner and number of groups from the request's `Context`.
-    /// They are zero below level 5.
+    /// They are zero unless the transaction has had an intent.
     pub(crate) fingerprint: u64,
     pub(crate) gate: u64,
     pub(crate) partner: u64,

@@ -15,7 +15,7 @@
 //!
 //! - A transaction's number is its idempotency key. A repeated request returns the current state
 //!   and changes nothing.
-//! - Without [`Context::INTENT`], or below level 5, a group stores *reservations*. A reservation is a
+//! - Without a [`Context`], or below level 5, a group stores *reservations*. A reservation is a
 //!   pending transfer whose id is derived from that number. It never expires, and only `resolve`
 //!   ends it. Its `pending_id` is the id that the posted transfer will have, and no other transfer
 //!   can use that id in the meantime.
@@ -23,7 +23,7 @@
 //! - A group stores `first_group` and returns it unchanged. Only coordinators and resolvers
 //!   interpret it.
 //!
-//! From level 5 on, a group answers a request with [`Context::INTENT`] by an *intent*, which holds
+//! From level 5 on, a group answers a request with a [`Context`] by an *intent*, which holds
 //! the events without executing them. These rules then apply:
 //!
 //! - The events may have any flags, and are stored exactly as they were sent.
@@ -157,7 +157,7 @@ pub struct Reserve {
 #[repr(C)]
 #[non_exhaustive]
 pub struct Context {
-    /// A hash of all events of the chain, never 0.
+    /// A hash of all events of the chain, never 0. A request without it has no context.
     pub fingerprint: U64,
     /// The address of the gate, which is the chain's first group in the client's region. It is 0 if
     /// the chain stays within one cluster.
@@ -184,8 +184,6 @@ impl Context {
     /// The previous part in the request comes earlier in the client's batch. If that part must
     /// wait, this one is answered "busy" too, so that it cannot overtake it.
     pub const FOLLOWS: u16 = 1 << 4;
-    /// The coordinator understands intents, so the group makes one if it has reached level 5.
-    pub const INTENT: u16 = 1 << 5;
 
     /// Returns whether one of these flags is set.
     #[must_use]

@@ -33,6 +33,8 @@ struct Suspect {
     was_posted: bool,
     /// The parts as they were when the payment was found abandoned.
     abandoned: Option<Payment>,
+    /// The transfers of those parts. They are read before the void, which discards an intent's.
+    open_legs: Option<Vec<Leg>>,
 }
 
 /// The state of one reconciliation.
@@ -198,6 +200,7 @@ impl Run {
                 }
                 next.is_some()
             });
+            self.note_open_legs(&mut suspects).await?;
             let _: ByGroup<Answer> = self.exchange.each(operation::RESOLVE, &writes).await?;
         }
         let mut cases = Vec::new();
@@ -271,35 +274,66 @@ impl Run {
         })
     }
 
-    /// Reads the transfers of the cases from their reservations, which have the client's fields.
+    /// Reads the transfers of the parts that were just found abandoned. An intent has none if it
+    /// objects, or if a resolver has voided it meanwhile.
+    async fn note_open_legs(
+        &self,
+        suspects: &mut BTreeMap<u128, Suspect>,
+    ) -> Result<(), Interrupted> {
+        let unread = suspects.values().filter(|one| one.open_legs.is_none());
+        let unread = unread.filter_map(|one| one.abandoned.as_ref());
+        let (mut legs, _) = self.legs(unread, State::Reserved).await?;
+        for (number, suspect) in suspects {
+            if suspect.abandoned.is_some() && suspect.open_legs.is_none() {
+                suspect.open_legs = Some(legs.remove(number).unwrap_or_default());
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives each case the transfers that were voided, or those that are posted.
     async fn add_legs(
         &self,
         cases: &mut [Case],
         suspects: &BTreeMap<u128, Suspect>,
     ) -> Result<(), Interrupted> {
-        let (mut asked, mut wanted) = (ByGroup::new(), BTreeMap::new());
-        for (at, case) in cases.iter().enumerate() {
-            let suspect = &suspects[&case.number];
-            let parts = match (case.outcome, &suspect.abandoned) {
-                (Outcome::Voided, Some(was)) => was.parts(State::Reserved),
-                _ => suspect.payment.parts(State::Posted),
+        let payments = cases.iter().map(|case| &suspects[&case.number].payment);
+        let (mut posted, lacking) = self.legs(payments, State::Posted).await?;
+        for case in cases {
+            let legs = match case.outcome {
+                Outcome::Voided => suspects[&case.number].open_legs.clone(),
+                _ => posted.remove(&case.number),
             };
-            for (group, part) in parts.filter(|(group, _)| self.keepers.contains(group)) {
-                for event in 0..part.events.get() as usize {
-                    let id = reservation_id(case.number, event);
-                    asked.entry(group).or_default().push(id);
-                    wanted.insert((group, id), (at, part.timestamp));
-                }
+            case.legs = legs.unwrap_or_default();
+        }
+        lacking.map_or(Ok(()), |group| Err(Interrupted { group }))
+    }
+
+    /// Reads the transfers of the payments' parts that are in this state. Returns them by payment,
+    /// and a group that lacks one, if any does.
+    async fn legs(
+        &self,
+        payments: impl Iterator<Item = &Payment>,
+        state: State,
+    ) -> Result<(BTreeMap<u128, Vec<Leg>>, Option<u64>), Interrupted> {
+        let (mut asked, mut wanted) = (ByGroup::new(), BTreeMap::new());
+        let parts = payments.flat_map(|payment| payment.parts(state));
+        for (group, part) in parts.filter(|(group, _)| self.keepers.contains(group)) {
+            for event in 0..part.events.get() as usize {
+                let id = reservation_id(part.number.get(), event);
+                asked.entry(group).or_default().push(id);
+                wanted.insert((group, id), (part.number.get(), part.timestamp));
             }
         }
         let found: ByGroup<Transfer> = self
             .exchange
             .look_up(operation::LOOKUP_PAYMENT_TRANSFERS, asked)
             .await?;
+        let mut legs: BTreeMap<u128, Vec<Leg>> = BTreeMap::new();
         for (group, reservations) in found {
             for reservation in reservations {
                 let place = wanted.remove(&(group, reservation.id.get()));
-                let (at, timestamp) = place.ok_or(Interrupted { group })?;
+                let (number, timestamp) = place.ok_or(Interrupted { group })?;
                 let transfer = Transfer {
                     id: reservation.pending_id,
                     pending_id: 0.into(),
@@ -307,17 +341,14 @@ impl Run {
                     timestamp,
                     ..reservation
                 };
-                cases[at].legs.push(Leg {
+                legs.entry(number).or_default().push(Leg {
                     group,
                     transfer,
                     entry: None,
                 });
             }
         }
-        wanted
-            .keys()
-            .next()
-            .map_or(Ok(()), |(group, _)| Err(Interrupted { group: *group }))
+        Ok((legs, wanted.keys().next().map(|(group, _)| *group)))
     }
 
     /// Returns, for each group, the payments that its partners lack. They include those that the

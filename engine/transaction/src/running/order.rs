@@ -1,12 +1,18 @@
-//! The state and the steps that a chain needs to keep its place in its request.
+//! The state and the steps that a chain with intents needs to take several attempts, and to keep
+//! its place in its request.
 
 use ledger::status::CreateTransferStatus;
 use ledger::transaction::Context;
 
+use crate::numbers;
 use crate::part::Part;
 use crate::running::{GIVEN_UP, RESTARTED, Reason, Running, Step};
 
-/// A chain's relation to the other chains of its request.
+/// The maximum number of attempts for one chain between regions. Without it, a remote region that
+/// keeps holding the chain's ids could cause endless restarts.
+const ATTEMPTS_MAX: u32 = 64;
+
+/// A chain's relation to its earlier attempts and to the other chains of its request.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Order {
     /// The flags of [`Context`] that describe the chain's events.
@@ -19,24 +25,61 @@ pub(crate) struct Order {
     pub(crate) is_first: bool,
     /// True if a group has answered the last request to reserve with "busy".
     pub(crate) is_blocked: bool,
-}
-
-impl Order {
-    /// Returns the state for the chain's next attempt.
-    pub(super) const fn renewed(self) -> Self {
-        Self {
-            is_blocked: false,
-            ..self
-        }
-    }
+    pub(crate) fingerprint: u64,
+    /// The number of earlier attempts.
+    pub(crate) restarts: u32,
+    /// True once the attempt has sent a request. Until then its decider can still be chosen.
+    pub(crate) has_begun: bool,
+    /// The part whose ids another transaction held during the previous attempt. It is reserved
+    /// before all others, so that the chain holds nothing while it waits.
+    pub(crate) contended: Option<usize>,
 }
 
 impl Running {
     /// Makes the chain ask for intents, and take several attempts.
-    pub(crate) fn in_order(mut self, order: Order) -> Self {
-        self.allow_retries();
+    pub(crate) fn in_order(mut self, mut order: Order) -> Self {
+        order.fingerprint = numbers::fingerprint(self.events.iter());
         self.order = Some(order);
         self
+    }
+
+    /// Assigns the first of `deciders` to a cross-region attempt that has not sent a request yet.
+    pub(crate) fn begin(&mut self, deciders: &[u64]) {
+        let is_new = (self.order.as_mut())
+            .is_some_and(|order| !std::mem::replace(&mut order.has_begun, true));
+        if let Some(decider) = deciders.first().filter(|_| is_new && self.across.is_some()) {
+            self.parts.retain(|part| !part.places.is_empty());
+            self.decides(*decider);
+        }
+    }
+
+    /// Returns the next attempt, if this one ended with a restart and the limit on attempts has not
+    /// been reached.
+    pub(crate) fn next_attempt(&self) -> Option<Self> {
+        let order = self.order?;
+        let restarts = order.restarts.saturating_add(1);
+        let is_restarted = self.is_done() && self.restarts_at(self.parts[self.gate].status());
+        if !is_restarted || !self.persists() && restarts >= ATTEMPTS_MAX {
+            return None;
+        }
+        let mut groups = vec![0; self.parts.iter().map(|part| part.places.len()).sum()];
+        for part in &self.parts {
+            for place in &part.places {
+                groups[*place] = part.group;
+            }
+        }
+        let number = numbers::next(self.number, order.fingerprint);
+        let contended = |part: &Part| part.is_held && !part.is_abroad;
+        Some(Self {
+            order: Some(Order {
+                is_blocked: false,
+                restarts,
+                has_begun: false,
+                contended: self.parts.iter().position(contended),
+                ..order
+            }),
+            ..Self::new(number, self.events.clone(), &groups, self.across)
+        })
     }
 
     pub(crate) const fn step(&self) -> Step {

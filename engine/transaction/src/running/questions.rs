@@ -24,7 +24,7 @@ impl Running {
     /// `is_behind` says whether an earlier chain of the request comes first in a group.
     pub(crate) fn questions(&self, after: u64, is_behind: impl Fn(u64) -> bool) -> Vec<Question> {
         let only = self.only();
-        let polls_gate = self.is_decider_silent && self.retries.is_some();
+        let polls_gate = self.is_decider_silent && self.order.is_some();
         let question = |(at, part): (usize, &Part)| {
             let is_due = part.is_open() && !part.is_left && only.is_none_or(|only| only == at);
             let reserve = || self.reserve(at, after, is_behind(part.group));
@@ -50,7 +50,7 @@ impl Running {
 
     /// Returns the part that must reserve before the others, because it was contended.
     pub(super) fn only(&self) -> Option<usize> {
-        let contended = self.retries.as_ref()?.contended;
+        let contended = self.order?.contended;
         contended.filter(|at| self.parts[*at].is_open())
     }
 
@@ -59,7 +59,7 @@ impl Running {
     pub(crate) fn news(&self) -> Vec<Question> {
         // A coordinator that finds the chain already posted cannot know whether the remote groups
         // were notified, so it notifies all of them.
-        let tells_all = self.broken.is_none() && self.retries.is_some();
+        let tells_all = self.broken.is_none() && self.order.is_some();
         let parts = self.parts.iter().enumerate();
         let told = parts.filter(|(_, part)| {
             let may_wait = part.answer.is_some() || tells_all && !part.places.is_empty();
@@ -103,21 +103,18 @@ impl Running {
 
     fn context(&self, at: usize, follows: bool) -> Context {
         let mut context = Context::default();
-        let Some(retries) = &self.retries else {
+        let Some(order) = self.order else {
             return context;
         };
-        context.fingerprint.set(retries.fingerprint);
+        context.fingerprint.set(order.fingerprint);
         if at == self.gate && self.decider != self.gate {
             context.flags |= Context::GATE;
         }
-        if let Some(order) = self.order {
-            context.flags |= Context::INTENT;
-            if follows && !is_planted(Mutant::ChainsOvertake) {
-                context.flags |= Context::FOLLOWS;
-            }
-            if !self.parts[at].is_abroad {
-                context.flags |= Context::AT_HOME | order.flags;
-            }
+        if follows && !is_planted(Mutant::ChainsOvertake) {
+            context.flags |= Context::FOLLOWS;
+        }
+        if !self.parts[at].is_abroad {
+            context.flags |= Context::AT_HOME | order.flags;
         }
         if self.across.is_some() {
             context.gate.set(self.parts[self.gate].group);
