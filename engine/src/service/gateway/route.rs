@@ -200,6 +200,21 @@ pub(crate) fn unmapped_events(
     unmapped
 }
 
+/// Returns whether a request for accounts or transfers may have a chain that spans groups.
+pub(crate) fn may_cross(body: &[u8], ledgers: Ledgers<'_>) -> bool {
+    let (has_groups, has_regions) = (ledgers.groups > 1, ledgers.abroad.is_some());
+    let spans = |pair: &[Transfer]| {
+        let (this, next) = (pair[0].ledger.get(), pair[1].ledger.get());
+        pair[0].seen().linked
+            && (ledgers.group_of(this) != ledgers.group_of(next)
+                || has_groups && (this == 0 || next == 0)
+                || has_regions && this != next)
+    };
+    // Accounts have their ledger and the flag `linked` in the same places.
+    Batches::parse(body, size_of::<Transfer>())
+        .is_ok_and(|batches| batches.iter().any(|one| view(one).windows(2).any(spans)))
+}
+
 /// Returns whether a transfer is a post or a void that leaves its ledger out.
 pub(crate) fn names_no_ledger(transfer: &Transfer) -> bool {
     let flags = transfer.flags();

@@ -8,23 +8,21 @@
 
 use bytes::Bytes;
 use ledger::instruction::operation::CLOSE_TIME;
-use ledger::status::CreateResult;
+use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transaction::number;
-use ledger::transfer::{Transfer, TransferFlags};
 use net::tigerbeetle::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
 use raft::ids::Time;
 use shard::sessions;
 use transaction::carrier::{Carrier, Chain};
 use transaction::sequence::{Member, Sequence};
 use transaction::{Garbled, address, numbers};
-use zerocopy::FromBytes;
 
 use crate::service::gateway::coordinator::client_request::ClientRequest;
 use crate::service::gateway::coordinator::notes::Note;
 use crate::service::gateway::coordinator::plan::{Ask, Phase};
 use crate::service::gateway::coordinator::{Coordinator, Effect};
-use crate::service::gateway::route::Spread;
 use crate::service::gateway::route::crossing::Crossing;
+use crate::service::gateway::route::{self, Ledgers, Spread};
 use crate::service::region::abroad::Abroad;
 
 /// The state of a request's transactions, with the answers to the rest of the request.
@@ -139,9 +137,12 @@ impl Coordinator {
                 let joined = spread.join_all(&crossings.answers, &results);
                 let chains = spread.crossings.iter().zip(&results);
                 let spanning = chains.filter(|(chain, _)| chain.first_elsewhere().is_some());
+                // A group refuses flags only for reasons that hold outside of a chain too.
+                let flags = CreateTransferStatus::FlagsAreMutuallyExclusive.number();
                 let statuses = spanning
                     .flat_map(|(_, all)| all)
-                    .map(|one| one.status.get());
+                    .map(|one| one.status.get())
+                    .filter(|status| *status != flags);
                 self.note_mistake(id, spread.refusals().chain(statuses));
                 self.reply_created(id, joined, out);
                 self.tell(news, now, out);
@@ -149,19 +150,18 @@ impl Coordinator {
         }
     }
 
-    /// Returns true if a request with chains must first learn whether its cluster is still being
-    /// founded. A new cluster is at level 0 until its nodes have met, and holds back whatever needs
-    /// a higher level until then.
+    /// Returns true if a request with cross-group chains must first learn whether its cluster is
+    /// still being founded. A new cluster is at level 0 until its nodes have met, and holds back
+    /// whatever needs a higher level until then.
     pub(super) fn awaits_founding(&mut self, id: u64, now: Time, out: &mut Vec<Effect>) -> bool {
         let in_flight = self.in_flight.get_mut(&id).expect("it is under way");
-        // Accounts have the flag in the same place, and the list of batches counts as no more than
-        // a needless question.
-        let (events, _) = <[Transfer]>::ref_from_prefix(&in_flight.body).unwrap_or_default();
-        let is_linked = |event: &Transfer| event.flags().has(TransferFlags::LINKED);
+        let ledgers = Ledgers {
+            abroad: self.abroad.as_ref(),
+            ..Ledgers::at_home(self.layout.groups)
+        };
         let awaits = in_flight.level == Some(0)
-            && (self.layout.groups > 1 || self.abroad.is_some())
             && [CREATE_ACCOUNTS, CREATE_TRANSFERS].contains(&in_flight.request.operation)
-            && events.iter().any(is_linked)
+            && route::may_cross(&in_flight.body, ledgers)
             && !std::mem::replace(&mut in_flight.has_asked_founding, true);
         if awaits {
             let ask = Ask {

@@ -11,8 +11,8 @@ use crate::service::gateway::route::Ledgers;
 use crate::service::gateway::shapes::shape_of;
 
 /// Plans a request, and joins its own body as if groups had answered with it. The first byte is the
-/// operation, the second chooses the client's release and the number of groups. Returns whether it
-/// is accepted.
+/// operation, the second chooses the client's release, the number of groups and the level.
+/// Returns whether it is accepted.
 ///
 /// # Panics
 /// If an event is lost or doubled, or a group is asked that does not exist.
@@ -33,7 +33,11 @@ pub fn check(bytes: &[u8]) -> bool {
     else {
         return false;
     };
-    let (phase, asks) = plan::parts(operation, shape, &body, Ledgers::at_home(groups), 1);
+    let ledgers = Ledgers {
+        has_intents: choice & 8 != 0,
+        ..Ledgers::at_home(groups)
+    };
+    let (phase, asks) = plan::parts(operation, shape, &body, ledgers, 1);
     assert!(asks.iter().all(|ask| ask.group < groups));
     let answers = vec![body.clone(); asks.len()];
     let events = |body| {

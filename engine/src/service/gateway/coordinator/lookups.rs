@@ -79,12 +79,9 @@ impl Lookups {
         // A lookup shows the transfer of the lowest group. Older gateways chose the highest.
         for answer in transfers {
             for one in <[Transfer]>::ref_from_bytes(answer).ok()? {
-                let known = pendings.entry(one.id.get()).or_insert(one.ledger.get());
-                *known = if ledgers.has_intents {
-                    *known
-                } else {
-                    one.ledger.get()
-                };
+                if !ledgers.has_intents || !pendings.contains_key(&one.id.get()) {
+                    pendings.insert(one.id.get(), one.ledger.get());
+                }
             }
         }
         for (group, answer) in (0..).zip(ids) {
@@ -104,11 +101,8 @@ impl Lookups {
         let batches = Batches::parse(body, size_of::<Transfer>()).ok()?;
         let ledger_of = |pending| pendings.get(&pending).copied();
         if self.id_answers > 0 {
-            let stored = |event: &Transfer| {
-                let pending = || ledger_of(event.pending_id.get()).map(|one| ledgers.group_of(one));
-                used.get(&event.id.get()).copied().or_else(pending)
-            };
-            placed.extend(place(&batches, ledgers, stored));
+            let stored = |pending| ledger_of(pending).map(|one| ledgers.group_of(one));
+            placed.extend(place(&batches, ledgers, &used, stored));
         }
         Some(route::transfers_among(
             body, &batches, ledgers, &placed, ledger_of,
@@ -126,31 +120,33 @@ fn without_ledger<'a>(batches: &Batches<'a>) -> impl Iterator<Item = (usize, &'a
     events.filter(|(_, event)| route::names_no_ledger(event))
 }
 
-/// Returns the index and the group of each post or void that names no ledger. `stored` gives the
-/// group that has its id or its pending transfer. If there is none, the event goes where the request
-/// itself puts these ids, so that one group sees all uses of each.
+/// Returns the index and the group of each post or void that names no ledger. `used` has the groups
+/// that have used the events' own ids, and `stored` gives the group of a pending transfer.
+///
+/// All events with one id go to one group. The request's own ledgers count before what is stored,
+/// because a retry finds the rows of the first attempt and must still be split in the same way.
 fn place(
     batches: &Batches<'_>,
     ledgers: Ledgers<'_>,
-    stored: impl Fn(&Transfer) -> Option<u64>,
+    used: &FxHashMap<u128, u64>,
+    stored: impl Fn(u128) -> Option<u64>,
 ) -> Vec<(usize, u64)> {
     let mut groups: FxHashMap<u128, u64> = FxHashMap::default();
     for event in all(batches).iter().filter(|event| event.ledger != 0) {
         let group = || ledgers.group_of(event.ledger.get());
         groups.entry(event.id.get()).or_insert_with(group);
     }
-    let mut found = Vec::new();
-    for (_, event) in without_ledger(batches) {
-        let group = stored(event).or(groups.get(&event.pending_id.get()).copied());
-        if let Some(group) = group {
+    for (id, group) in used {
+        groups.entry(*id).or_insert(*group);
+    }
+    // The second pass places the events whose `pending_id` names a later event.
+    for (_, event) in without_ledger(batches).chain(without_ledger(batches)) {
+        let pending = event.pending_id.get();
+        if let Some(group) = stored(pending).or(groups.get(&pending).copied()) {
             groups.entry(event.id.get()).or_insert(group);
         }
-        found.push(group);
     }
-    let with_group = |((at, event), group): ((usize, &Transfer), Option<u64>)| {
-        let ids = [event.pending_id, event.id];
-        let near = || ids.iter().find_map(|id| groups.get(&id.get()).copied());
-        (at, group.or_else(near).unwrap_or(0))
-    };
-    without_ledger(batches).zip(found).map(with_group).collect()
+    let group_of = |event: &Transfer| groups.get(&event.id.get()).copied().unwrap_or(0);
+    let events = without_ledger(batches);
+    events.map(|(at, event)| (at, group_of(event))).collect()
 }
