@@ -9,6 +9,7 @@ mod clusters;
 mod counter;
 mod credit_limits;
 mod cut_off;
+mod differential;
 mod drivers;
 mod echo;
 mod full_disks;

@@ -1,0 +1,254 @@
+//! Gives the same random requests to one group and to four, through the coordinator of the gateway.
+//!
+//! The requests avoid the differences that the README lists: an id and an account belong to one
+//! ledger, a post of an unknown pending transfer is not sent again with a ledger, and rows are in
+//! the same order only within a ledger. `QUORATE_EVENTS` sets the number of transfers.
+
+mod cluster;
+#[path = "../transaction/tests/sequences/events.rs"]
+mod events;
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::mem::offset_of;
+
+use engine::{Account, AccountFlags, CreateResult, StateMachine, Transfer, TransferFlags as F};
+use ledger::account::AccountBalance;
+use ledger::filter::{AccountFilter, QueryFilter};
+use ledger::instruction::operation as op;
+use ledger::limits::SAFE_RETRIES_LEVEL;
+use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
+
+use self::cluster::Cluster;
+use self::events::{Events, LEDGERS, ledger_of};
+
+const EVENTS: usize = 30_000;
+const REQUESTS_PER_SEED: usize = 30;
+/// The offset of the timestamp in an account and in a transfer.
+const TIME_AT: usize = offset_of!(Transfer, timestamp);
+
+/// Two clusters that get the same requests.
+struct Pair {
+    seed: u64,
+    dice: Events,
+    one: Cluster,
+    four: Cluster,
+    /// The ids of all accounts and transfers that were sent.
+    accounts: Vec<u128>,
+    transfers: Vec<u128>,
+    /// The number of transfers with each status.
+    statuses: BTreeMap<u32, usize>,
+}
+
+impl Pair {
+    fn same<T: PartialEq + Debug>(&self, what: &str, one: &[T], four: &[T]) {
+        for at in 0..one.len().max(four.len()) {
+            assert_eq!(one.get(at), four.get(at), "seed {}: {what} {at}", self.seed);
+        }
+    }
+
+    /// Sends events in one or two batches, sometimes retries the request, and returns its statuses.
+    fn create<T: IntoBytes + Immutable + Debug>(&mut self, operation: u8, all: &[T]) -> Vec<u32> {
+        let cut = self.dice.below(4 * all.len() as u64 + 1) as usize;
+        let batches = match all.split_at_checked(cut) {
+            Some((first, second)) => vec![first, second],
+            None => vec![all],
+        };
+        let statuses =
+            |all: Vec<CreateResult>| Vec::from_iter(all.iter().map(|one| one.status.get()));
+        let one = statuses(self.one.call(operation, &batches));
+        let four = statuses(self.four.call(operation, &batches));
+        let with_events = |statuses: &[u32]| Vec::from_iter(all.iter().zip(statuses.to_vec()));
+        if one != four {
+            let text = |statuses| {
+                Vec::from_iter(with_events(statuses).iter().map(|one| format!("{one:?}")))
+            };
+            self.same("result", &text(&one), &text(&four));
+        }
+        if self.dice.below(4) == 0 {
+            let again = self.four.repeat(operation, &batches).expect("a reply");
+            self.same("result of a retry", &one, &statuses(again));
+        }
+        one
+    }
+
+    /// Sends chains of accounts, some of which exist or are invalid.
+    fn create_accounts(&mut self) {
+        let mut accounts = Vec::new();
+        for _ in 0..=self.dice.below(30) {
+            let id = u128::from(1_000 + self.dice.below(400));
+            let mut account = Account::new(id, ledger_of(id), 1);
+            account.flags.set(match self.dice.below(20) {
+                0 => 1 << self.dice.below(8),
+                1..=9 => AccountFlags::LINKED.0,
+                _ => 0,
+            });
+            accounts.push(account);
+            self.accounts.push(id);
+        }
+        self.create(op::CREATE_ACCOUNTS, &accounts);
+    }
+
+    /// Returns a request in which some posts and voids name no ledger.
+    fn request(&mut self) -> Vec<Transfer> {
+        let mut events = self.dice.request();
+        let pendings = Vec::from_iter(events.iter().map(|one| one.pending_id.get()));
+        let stored: Vec<Transfer> = self.one.call(op::LOOKUP_TRANSFERS, &[&pendings]);
+        let mut known = Vec::from_iter(stored.iter().map(|one| one.id));
+        let named = events.iter().filter(|one| !one.flags().has(F::RESOLVING));
+        known.extend(named.map(|one| one.id));
+        for event in &mut events {
+            if event.flags().has(F::RESOLVING) && self.dice.below(2) == 0 {
+                event.ledger.set(0);
+                // Such an event fails in group 0, so it takes an id of that group's ledger.
+                if !known.contains(&event.pending_id) {
+                    event.id.set(event.id.get() | u128::from(LEDGERS - 1));
+                    event.pending_id.set(1 << 50);
+                }
+            }
+        }
+        events
+    }
+
+    /// Sends a read to both clusters, and returns the rows with their timestamps set to 0.
+    fn read<T, R>(&mut self, operation: u8, asked: &[T], time_at: usize) -> [Vec<R>; 2]
+    where
+        T: IntoBytes + Immutable,
+        R: FromBytes + IntoBytes,
+    {
+        [&mut self.one, &mut self.four].map(|cluster| {
+            let mut rows: Vec<R> = cluster.call(operation, &[asked]);
+            (rows.iter_mut()).for_each(|row| row.as_mut_bytes()[time_at..time_at + 8].fill(0));
+            rows
+        })
+    }
+
+    fn compare_lookups(&mut self, accounts: &[u128], transfers: &[u128]) {
+        let [one, four] = self.read::<_, Account>(op::LOOKUP_ACCOUNTS, accounts, TIME_AT);
+        self.same("account", &one, &four);
+        let [one, four] = self.read::<_, Transfer>(op::LOOKUP_TRANSFERS, transfers, TIME_AT);
+        self.same("transfer", &one, &four);
+    }
+
+    fn compare_queries(&mut self) {
+        for ledger in 0..=LEDGERS as u32 {
+            let mut filter = QueryFilter::new_zeroed();
+            (filter.ledger, filter.limit) = (ledger.into(), 8_000.into());
+            filter.flags.set(self.dice.below(2) as u32);
+            let mut rows = self.read::<_, Account>(op::QUERY_ACCOUNTS, &[filter], TIME_AT);
+            (rows.iter_mut()).for_each(|rows| rows.sort_by_key(|one| one.ledger.get()));
+            self.same("queried account", &rows[0], &rows[1]);
+            filter.user_data_32.set(self.dice.below(3) as u32);
+            let mut rows = self.read::<_, Transfer>(op::QUERY_TRANSFERS, &[filter], TIME_AT);
+            (rows.iter_mut()).for_each(|rows| rows.sort_by_key(|one| one.ledger.get()));
+            self.same("queried transfer", &rows[0], &rows[1]);
+        }
+        for id in LEDGERS..3 * LEDGERS {
+            let mut filter = AccountFilter::new_zeroed();
+            (filter.account_id, filter.limit) = (u128::from(id).into(), 8_000.into());
+            filter.flags.set(1 + self.dice.below(3) as u32);
+            let [one, four] =
+                self.read::<_, Transfer>(op::GET_ACCOUNT_TRANSFERS, &[filter], TIME_AT);
+            self.same("transfer of an account", &one, &four);
+            let time_at = offset_of!(AccountBalance, timestamp);
+            let [one, four] =
+                self.read::<_, AccountBalance>(op::GET_ACCOUNT_BALANCES, &[filter], time_at);
+            self.same("balance", &one, &four);
+        }
+        let mut rows = [self.one.changes(), self.four.changes()];
+        for rows in &mut rows {
+            rows.sort_by_key(|one| ledger_of(one.transfer_id.get()));
+        }
+        self.same("change", &rows[0], &rows[1]);
+    }
+
+    /// Lets some timeouts pass. An idle group has no write that would process its expiries.
+    fn let_time_pass(&mut self) {
+        for cluster in [&mut self.one, &mut self.four] {
+            cluster.wall += 1_400_000_000_000;
+            let invalid = Vec::from_iter((1..=LEDGERS as u32).map(|at| Transfer::new(0, at, 1)));
+            cluster.call::<_, CreateResult>(op::CREATE_TRANSFERS, &[&invalid]);
+        }
+    }
+
+    fn run(seed: u64, statuses: BTreeMap<u32, usize>) -> BTreeMap<u32, usize> {
+        let dice = Events::new(seed);
+        let accounts = dice.accounts();
+        let mut pair = Self {
+            seed,
+            dice,
+            one: Cluster::new(1, SAFE_RETRIES_LEVEL),
+            four: Cluster::new(4, SAFE_RETRIES_LEVEL),
+            accounts: accounts.iter().map(|one| one.id.get()).collect(),
+            transfers: Vec::new(),
+            statuses,
+        };
+        pair.create(op::CREATE_ACCOUNTS, &accounts);
+        let mut events = Vec::new();
+        for _ in 0..REQUESTS_PER_SEED {
+            if events.is_empty() || pair.dice.below(8) > 0 {
+                events = pair.request();
+            }
+            for status in pair.create(op::CREATE_TRANSFERS, &events) {
+                *pair.statuses.entry(status).or_default() += 1;
+            }
+            let ids = Vec::from_iter(events.iter().map(|one| one.id.get()));
+            let debited = Vec::from_iter(events.iter().map(|one| one.debit_account_id.get()));
+            pair.compare_lookups(&debited, &ids);
+            pair.transfers.extend(ids);
+            match pair.dice.below(10) {
+                0 => pair.let_time_pass(),
+                1 | 2 => pair.create_accounts(),
+                _ => {}
+            }
+        }
+        let is_open = pair.four.groups.iter().any(StateMachine::is_unfinished);
+        assert!(!is_open, "seed {seed}: a transaction stays open");
+        pair.compare_lookups(&pair.accounts.clone(), &pair.transfers.clone());
+        pair.compare_queries();
+        pair.statuses
+    }
+}
+
+#[test]
+fn four_groups_answer_as_one_does() {
+    let asked = std::env::var("QUORATE_EVENTS");
+    let events = asked.map_or(EVENTS, |n| n.parse().expect("QUORATE_EVENTS is a number"));
+    let (mut seed, mut statuses) = (0, BTreeMap::new());
+    while statuses.values().sum::<usize>() < events.max(EVENTS) {
+        (seed, statuses) = (seed + 1, Pair::run(seed, statuses));
+    }
+    assert!(statuses[&u32::MAX] > events / 4, "{statuses:?}");
+    assert!(statuses.len() >= 20, "{statuses:?}");
+}
+
+#[test]
+fn a_cluster_that_is_being_founded_holds_back_only_chains_over_groups() {
+    let mut cluster = Cluster::new(4, 0);
+    let chain = |id: u128, ledger| {
+        let first = Account::new(id, 1, 1).with_flags(AccountFlags::LINKED);
+        [first, Account::new(id + 1, ledger, 1)]
+    };
+    assert!(cluster.answers(op::CREATE_ACCOUNTS, &chain(1, 5)));
+    assert!(!cluster.answers(op::CREATE_ACCOUNTS, &chain(3, 2)));
+    (cluster.groups.iter_mut()).for_each(|group| group.raise(SAFE_RETRIES_LEVEL));
+    let results: Vec<CreateResult> = cluster.call(op::CREATE_ACCOUNTS, &[&chain(3, 2)]);
+    assert!(results.iter().all(CreateResult::is_created), "{results:?}");
+}
+
+#[test]
+fn a_retry_is_split_like_the_first_attempt_if_a_post_repeats_an_id_of_another_ledger() {
+    let mut cluster = Cluster::new(4, SAFE_RETRIES_LEVEL);
+    let accounts = [(1, 1), (2, 1), (3, 2), (4, 2)].map(|(id, at)| Account::new(id, at, 1));
+    cluster.call::<_, CreateResult>(op::CREATE_ACCOUNTS, &[&accounts]);
+    let events = [
+        Transfer::new(1, 2, 1).between(3, 4).pending(0),
+        Transfer::new(2, 1, 1).between(1, 2),
+        Transfer::new(2, 0, 1).posting(1),
+    ];
+    let results: Vec<CreateResult> = cluster.call(op::CREATE_TRANSFERS, &[&events]);
+    let differs = engine::CreateTransferStatus::ExistsWithDifferentFlags;
+    assert_eq!(results[2].transfer_status(), Some(differs));
+    let again = cluster.repeat(op::CREATE_TRANSFERS, &[&events]);
+    assert_eq!(again, Some(results));
+}

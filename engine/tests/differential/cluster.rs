@@ -1,0 +1,197 @@
+//! A client's coordinator and the ledgers of its groups, connected without I/O.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use engine::gateway::coordinator::{ClientConnectionId, Coordinator, Effect};
+use engine::gateway::with_sessions;
+use engine::{Admission, Asker, Command, GroupId, Index, Layout, NodeAddress, StateMachine};
+use ledger::change::{Change, ChangeEvent, ChangesFilter};
+use ledger::instruction::operation::GET_CHANGES;
+use ledger::ledger::Ledger;
+use ledger::limits::Limits;
+use net::request::{RequestHead, Status};
+use net::tigerbeetle::Release;
+use net::tigerbeetle::batches::{self, Batches};
+use net::tigerbeetle::message::{Announced, Envelope, Message, Request};
+use net::tigerbeetle::operation::{REGISTER, REGISTER_BYTES};
+use raft::ids::Time;
+use shard::sessions::Sessions;
+use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
+
+const LIMITS: Limits = Limits {
+    accounts_max: 10_000,
+    transfers_max: 100_000,
+    pendings_max: 20_000,
+    chapter_rows: 0,
+    unshelved_max: 100_000,
+};
+
+pub(super) struct Cluster {
+    pub(super) groups: Vec<Sessions<Ledger>>,
+    /// The wall-clock time of the groups.
+    pub(super) wall: u64,
+    coordinator: Coordinator,
+    now: Time,
+    index: u64,
+    session: u64,
+    number: u32,
+}
+
+impl Cluster {
+    /// Creates a cluster, and registers its only client. Groups at level 0 behave as in a cluster
+    /// whose founding nodes have not met.
+    pub(super) fn new(groups: u64, level: u8) -> Self {
+        let group = |group| {
+            let ledger = Ledger::new(LIMITS).expect("sound limits");
+            let mut machine = with_sessions(GroupId(group), ledger);
+            machine.assign_group(group, groups);
+            machine.raise(level);
+            machine
+        };
+        let node = NodeAddress {
+            id: 1,
+            address: ([127, 0, 0, 1], 4_000).into(),
+        };
+        let layout = Layout::new(1, vec![node], 1, groups);
+        let mut cluster = Self {
+            groups: (0..groups).map(group).collect(),
+            wall: 1_000_000_000_000,
+            coordinator: Coordinator::of_client(layout, Arc::default()),
+            now: Time(1),
+            index: 0,
+            session: 0,
+            number: 0,
+        };
+        let registered = cluster.send(REGISTER, vec![0; REGISTER_BYTES]);
+        cluster.session = registered.expect("a session").0;
+        cluster
+    }
+
+    /// Sends a new request with these batches, and returns the results of all batches.
+    pub(super) fn call<T, R>(&mut self, operation: u8, batches: &[&[T]]) -> Vec<R>
+    where
+        T: IntoBytes + Immutable,
+        R: FromBytes,
+    {
+        self.number += 1;
+        self.repeat(operation, batches).expect("a reply")
+    }
+
+    /// Sends a request under the last number. Returns `None` if it gets no reply.
+    pub(super) fn repeat<T, R>(&mut self, operation: u8, batches: &[&[T]]) -> Option<Vec<R>>
+    where
+        T: IntoBytes + Immutable,
+        R: FromBytes,
+    {
+        let mut body = Vec::new();
+        (batches.iter()).for_each(|batch| body.extend_from_slice(batch.as_bytes()));
+        let counts = Vec::from_iter(batches.iter().map(|batch| batch.len() as u16));
+        batches::close(&mut body, 0, &counts, size_of::<T>());
+        let (_, reply) = self.send(operation, body)?;
+        let results = Batches::parse(&reply, size_of::<R>()).expect("batches of results");
+        let results = results.elements().chunks_exact(size_of::<R>());
+        let read = |bytes| R::read_from_bytes(bytes).expect("a result");
+        Some(results.map(read).collect())
+    }
+
+    /// Runs a request, and returns the commit number and the body of its reply.
+    fn send(&mut self, operation: u8, body: Vec<u8>) -> Option<(u64, Bytes)> {
+        let envelope = Envelope {
+            cluster: 1,
+            view: 0,
+            release: Release::MAX,
+            replica: 0,
+        };
+        let request = Request {
+            parent: 0,
+            client: 7,
+            session: self.session,
+            timestamp: 0,
+            number: self.number,
+            operation,
+            latency: 0,
+            checksum: self.number.into(),
+        };
+        let from = ClientConnectionId {
+            place: 0,
+            turn: 0,
+            origin: 0,
+        };
+        let mut out = Vec::new();
+        (self.coordinator).request(from, envelope, request, body.into(), self.now, &mut out);
+        for _ in 0..20_000 {
+            // The groups answer in varying order.
+            let at = (self.index * 7 / 3) as usize % out.len().max(1);
+            match (!out.is_empty()).then(|| out.swap_remove(at)) {
+                Some(Effect::Ask { head, body, .. }) => self.answer(&head, &body, &mut out),
+                Some(Effect::Say { header, body, .. }) => {
+                    return match Announced::parse(&header).expect("a header").message {
+                        Message::Reply(reply) => Some((reply.commit, body)),
+                        other => panic!("{other:?}"),
+                    };
+                }
+                Some(Effect::Close(_)) => panic!("the connection is closed"),
+                None => {
+                    self.now = self.now.max(self.coordinator.next_due()?);
+                    self.coordinator.tick(false, self.now, &mut out);
+                }
+            }
+        }
+        None
+    }
+
+    fn answer(&mut self, head: &RequestHead, payload: &[u8], out: &mut Vec<Effect>) {
+        (self.index, self.wall) = (self.index + 1, self.wall + 50_000);
+        let (group, operation) = (&mut self.groups[head.group as usize], head.operation);
+        let asker = Asker {
+            client: head.client,
+            number: head.number,
+        };
+        let command = Command {
+            index: Index(self.index),
+            time: self.wall,
+            operation,
+            payload,
+        };
+        let (mut reply, mut body) = (head.reply(Status::Ok), Vec::new());
+        match group.admit_for(asker, operation, payload) {
+            Ok(Admission::Read) => group.query(operation, payload, &mut body),
+            Ok(_) => group.apply_for(asker, command, &mut body),
+            Err(_) if group.level() == 0 => reply.status = Status::Unavailable,
+            Err(refusal) => panic!("operation {operation} is refused: {refusal:?}"),
+        }
+        (reply.leader, reply.index) = (1, self.index);
+        (self.coordinator).answer(0, &reply, body.into(), self.now, out);
+    }
+
+    /// Sends a new request, and returns whether it gets a reply.
+    pub(super) fn answers<T: IntoBytes + Immutable>(&mut self, operation: u8, all: &[T]) -> bool {
+        self.number += 1;
+        self.repeat::<T, [u8; 16]>(operation, &[all]).is_some()
+    }
+
+    /// Returns all changes of all groups, without their timestamps.
+    pub(super) fn changes(&self) -> Vec<ChangeEvent> {
+        let mut all = Vec::new();
+        for group in &self.groups {
+            let mut filter = ChangesFilter::new_zeroed();
+            filter.limit.set(1_000);
+            loop {
+                let mut reply = Vec::new();
+                group.query(GET_CHANGES, filter.as_bytes(), &mut reply);
+                let page = <[Change]>::ref_from_bytes(&reply).expect("changes");
+                let Some(last) = page.last() else { break };
+                filter.number_min = last.number + 1;
+                all.extend(page.iter().map(|change| ChangeEvent {
+                    timestamp: 0.into(),
+                    transfer_timestamp: 0.into(),
+                    debit_account_timestamp: 0.into(),
+                    credit_account_timestamp: 0.into(),
+                    ..change.event
+                }));
+            }
+        }
+        all
+    }
+}
