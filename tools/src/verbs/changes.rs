@@ -92,7 +92,10 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Answer, Failure> {
         let overlap = u64::from(next > 0);
         let page = feed.read(next - overlap, left.saturating_add(overlap))?;
         let (mut anchor, mut changes) = (None, &page[..]);
-        if let Some(number) = next.checked_sub(1) {
+        // The number before `--from` may be a gap, and the page then begins with a wanted change.
+        if cursor.is_none() && page.first().is_some_and(|first| first.number.get() >= next) {
+            changes = &page[..left.min(page.len() as u64) as usize];
+        } else if let Some(number) = next.checked_sub(1) {
             let last = changes.split_off_first();
             let last = last.ok_or_else(|| feed.ends_before(number))?;
             let checked = feed.check(last, cursor)?;
@@ -114,7 +117,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Answer, Failure> {
             }
             Ok(()) => {}
         }
-        next += changes.len() as u64;
+        next = changes.last().map_or(next, |last| last.number.get() + 1);
         left -= changes.len() as u64;
         if changes.is_empty() {
             if !arguments.follow {
