@@ -1,11 +1,12 @@
-//! Kills a server with four groups in the middle of a cross-group chain, and shows that no money
-//! stays reserved after its restart. The argument is a new folder for the server's data.
+//! Kills a server with four groups in the middle of a cross-group chain, and shows that the
+//! chain ends after the restart. The argument is a new folder for the server's data.
 
 use std::error::Error;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 
-use engine::{Account, Layout, LedgerClient, Server, Transfer, TransferFlags};
+use engine::ledger::instruction::operation::GET_OPEN_TRANSACTIONS;
+use engine::{Account, GroupId, Layout, Server, Transfer, TransferFlags};
 
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -58,10 +59,18 @@ fn pay_until_killed(server: &Server, round: u128) -> Outcome<()> {
     Ok(())
 }
 
-/// Returns the payees' accounts, one in each group.
-fn payees(client: &LedgerClient) -> Outcome<Vec<Account>> {
-    let ids = LEDGERS.map(|ledger| u128::from(10 * ledger + 1));
-    Ok(client.lookup_accounts(&ids)?.wait()?)
+/// Returns whether a group has an open transaction. Balances do not show that.
+fn has_open_chain(server: &Server) -> Outcome<bool> {
+    // This is an `OpenFilter` for one transaction of any age.
+    let filter = [u64::MAX, 1, 0, 0].map(u64::to_le_bytes).concat();
+    let mut client = server.group_client();
+    for group in 0..server.layout().groups {
+        let open = client.request(GroupId(group), GET_OPEN_TRANSACTIONS, filter.clone())?;
+        if !open.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 #[expect(
@@ -69,7 +78,6 @@ fn payees(client: &LedgerClient) -> Outcome<Vec<Account>> {
     reason = "it polls for the resolver's work"
 )]
 fn kill_and_restart(folder: &str) -> Outcome<()> {
-    let is_reserved = |accounts: &[Account]| accounts.iter().any(|one| one.credits_pending != 0);
     // A kill may fall between two chains, so it is repeated until it interrupts one.
     for round in 1..=50 {
         let mut command = Command::new(std::env::current_exe()?);
@@ -81,24 +89,24 @@ fn kill_and_restart(folder: &str) -> Outcome<()> {
         child.wait()?;
 
         let server = start(folder)?;
-        let client = server.client()?;
-        if !is_reserved(&payees(&client)?) {
+        if !has_open_chain(&server)? {
             continue;
         }
         for _ in 0..600 {
-            let accounts = payees(&client)?;
-            if !is_reserved(&accounts) {
+            if !has_open_chain(&server)? {
+                let payees = LEDGERS.map(|ledger| u128::from(10 * ledger + 1));
+                let accounts = server.client()?.lookup_accounts(&payees)?.wait()?;
                 // Each chain has happened in all groups or in none.
                 let posted = accounts[0].credits_posted;
                 assert!(accounts.iter().all(|one| one.credits_posted == posted));
                 return Ok(writeln!(
                     std::io::stdout(),
-                    "nothing is reserved after kill {round}"
+                    "no chain is open after kill {round}"
                 )?);
             }
             std::thread::sleep(std::time::Duration::from_millis(100));
         }
-        return Err("money is still reserved after a minute".into());
+        return Err("a chain is still open after a minute".into());
     }
     Err("no kill has interrupted a chain".into())
 }

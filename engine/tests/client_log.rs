@@ -8,7 +8,7 @@ use ledger::status::CreateTransferStatus;
 use ledger::transfer::TransferFlags;
 
 use crate::gateway::Bank;
-use crate::gateway::caller::transfer;
+use crate::gateway::caller::{account, transfer};
 
 static LOG: Lines = Lines(Mutex::new(Vec::new()));
 
@@ -23,7 +23,12 @@ impl log::Log for Lines {
 
     fn log(&self, record: &log::Record<'_>) {
         let line = record.args().to_string();
-        if line.starts_with("a chain over several groups") && line.contains("no flag but linked") {
+        // The differential test sends such chains too, from its own thread.
+        let thread = std::thread::current();
+        let is_ours = !thread
+            .name()
+            .is_some_and(|name| name.starts_with("differential"));
+        if is_ours && line.contains("its last transfer must not be linked") {
             self.0.lock().expect("no panic").push(line);
         }
     }
@@ -32,20 +37,19 @@ impl log::Log for Lines {
 }
 
 #[test]
-fn a_chain_with_a_flag_that_cannot_cross_is_explained_once() {
+fn a_chain_over_groups_that_is_not_closed_is_explained_once() {
     log::set_logger(&LOG).expect("no other test has one");
     log::set_max_level(log::LevelFilter::Warn);
     let bank = Bank::open(Io::Threads, 1, 1, 2);
     let client = LedgerClient::connect(bank.cluster(), &bank.addresses()).expect("it answers");
     let mut chain = [transfer(1, 1, 1, 2), transfer(2, 2, 3, 4)];
-    chain[0].flags = (TransferFlags::LINKED | TransferFlags::PENDING).0.into();
+    (chain.iter_mut()).for_each(|event| event.flags = TransferFlags::LINKED.0.into());
+    let created = client.create_accounts(&[account(1, 1), account(2, 1)]);
+    created.expect("room").wait().expect("an answer");
     for _ in 0..3 {
         let told = client.create_transfers(&chain).expect("room").wait();
-        let status = told.expect("an answer")[0].transfer_status();
-        assert_eq!(
-            status,
-            Some(CreateTransferStatus::FlagsAreMutuallyExclusive)
-        );
+        let status = told.expect("an answer")[1].transfer_status();
+        assert_eq!(status, Some(CreateTransferStatus::LinkedEventChainOpen));
     }
     assert_eq!(LOG.0.lock().expect("no panic").len(), 1);
 }

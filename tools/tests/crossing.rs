@@ -5,15 +5,15 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use engine::clock::SystemClock;
-use engine::{Client, GroupId, LedgerClient, LedgerClientError};
+use engine::{Client, GroupId, Layout, LedgerClient, LedgerClientError};
 use ledger::account::Account;
 use ledger::instruction::operation;
 use ledger::status::{CreateResult, CreateTransferStatus};
-use ledger::transaction::{Answer, Reserve, State, number};
+use ledger::transaction::{Answer, OpenFilter, Reserve, State, number};
 use ledger::transfer::{Transfer, TransferFlags};
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::processes::{Nodes, PATIENCE, layout_of, until};
+use crate::processes::{Nodes, layout_of, until};
 
 const GROUPS: u64 = 4;
 const CLIENTS: u128 = 4;
@@ -158,7 +158,7 @@ fn a_chain_over_groups_is_whole_or_absent_whoever_is_killed() {
             .map(|payer| payer.join().expect("it pays"))
             .collect()
     });
-    check(&admin, &sent);
+    check(&admin, layout, &sent);
 }
 
 #[test]
@@ -192,19 +192,21 @@ fn a_reservation_that_its_gateway_has_left_is_given_back() {
 
 /// Waits until all abandoned chains have been resolved. Then checks that every chain is complete or
 /// absent, and that the balances match the complete chains.
-fn check(admin: &LedgerClient, sent: &[(u64, Vec<u64>)]) {
-    let deadline = SystemClock.now().plus(PATIENCE.as_nanos() as u64);
-    let accounts = loop {
-        let accounts = sums(admin);
-        let is_open = |one: &Account| one.debits_pending.get() + one.credits_pending.get() > 0;
-        if !accounts.iter().any(is_open) {
-            break accounts;
-        }
-        assert!(
-            SystemClock.now() < deadline,
-            "reserved for ever: {accounts:?}"
-        );
+fn check(admin: &LedgerClient, layout: Layout, sent: &[(u64, Vec<u64>)]) {
+    let mut groups = Client::new(layout, 1);
+    let filter = OpenFilter {
+        before: u64::MAX.into(),
+        limit: 1.into(),
+        ..OpenFilter::default()
     };
+    until("no transaction is open", || {
+        (0..GROUPS).all(|group| {
+            let body = filter.as_bytes().to_vec();
+            let open = groups.request(GroupId(group), operation::GET_OPEN_TRANSACTIONS, body);
+            open.is_ok_and(|open| open.is_empty())
+        })
+    });
+    let accounts = sums(admin);
     let mut moved = vec![0; GROUPS as usize + 1];
     for (client, (count, created)) in (1..=CLIENTS).zip(sent) {
         for number in 1..=*count {

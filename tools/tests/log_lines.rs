@@ -129,10 +129,9 @@ fn chains_over_groups_that_are_wrong_are_told_with_the_reason() {
         &format!("1={address}"),
         &["--groups", "2"],
     );
-    let pending = TransferFlags::LINKED | TransferFlags::PENDING;
-    for (client, flags, ledger, status) in [
-        (1, pending, 2, Status::FlagsAreMutuallyExclusive),
-        (2, TransferFlags::LINKED, 8, Status::DebitAccountNotFound),
+    for (client, last_flags, ledger, status) in [
+        (1, TransferFlags::LINKED, 2, Status::LinkedEventChainOpen),
+        (2, TransferFlags::NONE, 8, Status::DebitAccountNotFound),
     ] {
         // The node is restarted for each case, because log lines of one kind share a rate limit.
         let mut node = Node::start(base.path(), &["--tigerbeetle", &gateway.to_string()]);
@@ -145,7 +144,8 @@ fn chains_over_groups_that_are_wrong_are_told_with_the_reason() {
         caller.create_accounts(&[caller::account(1, 1), caller::account(2, 1)]);
         let mut chain = [1, ledger]
             .map(|ledger| caller::transfer(10 * client + u128::from(ledger), ledger, 1, 2));
-        chain[0].flags = flags.0.into();
+        chain[0].flags = TransferFlags::LINKED.0.into();
+        chain[1].flags = last_flags.0.into();
         assert!(caller.create_transfers(&chain).contains(&status.number()));
         let said = node.says("a chain over several groups is refused");
         assert!(said.contains(status.name()), "{said}");

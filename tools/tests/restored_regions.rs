@@ -16,7 +16,7 @@ use net::tigerbeetle::operation::{
 };
 use serde_json::Value;
 use tempfile::TempDir;
-use zerocopy::{FromBytes, FromZeros, IntoBytes};
+use zerocopy::{FromZeros, IntoBytes};
 
 use crate::caller::{Caller, account, batch, statuses, transfer};
 use crate::processes::{Nodes, copy, quorate, signal, until};
@@ -76,10 +76,16 @@ fn an_empty_replica_does_not_end_a_request_of_many_chains() {
     let mut reader = bank.client(DE);
     let ledger = bank.regions[DE].ledger();
     create_second_ledger(&mut reader, ledger);
-    // Each chain spends the money that the previous one moved, so they are executed one by one.
-    let chain = |id| chain_over_groups(id, ledger, id % 2 == 0);
+    // A balancing transfer needs its account alone, so the chains are executed one by one. The
+    // invalid transfer at the end keeps them from succeeding together in a trial.
+    let chain = |id| {
+        let mut chain = chain_over_groups(id, ledger, id % 2 == 0);
+        chain[1].flags = TransferFlags::BALANCING_DEBIT.0.into();
+        chain
+    };
     let chains: Vec<Vec<Transfer>> = (1..=400).map(chain).collect();
-    let mut request = Request::send(bank.client(DE), &chains.concat());
+    let events = [chains.concat(), vec![transfer(0, ledger, PAYER, PAYEE)]].concat();
+    let mut request = Request::send(bank.client(DE), &events);
     until("a chain is posted", || reader.balance(PAYER) != (0, 0));
     // Without a quorum the gateway finds no leader, and tries every replica that is up.
     (1..3).for_each(|node| bank.kill(DE, node));
@@ -88,12 +94,10 @@ fn an_empty_replica_does_not_end_a_request_of_many_chains() {
     let early = request.answer_within(Duration::from_secs(3));
     bank.start_node(DE, 2, MAP);
     let answer = early.unwrap_or_else(|| request.answer());
-    // A chain that was open during the outage may expire, but then it must be absent.
+    // A chain that a resolver has voided during the outage is tried again.
     for (chain, statuses) in chains.iter().zip(answer.chunks(2)) {
-        let found = find(&mut reader, chain);
-        let is_expired = statuses.contains(&Status::PendingTransferExpired.number());
-        let is_truthful = statuses == [CREATED; 2] && found == 2 || is_expired && found == 0;
-        assert!(is_truthful, "{statuses:?}, and {found} transfers are there");
+        assert_eq!(statuses, [CREATED; 2]);
+        assert_eq!(find(&mut reader, chain), 2);
     }
 }
 
@@ -224,7 +228,7 @@ fn reconcile_books_the_payments_that_a_region_lost_when_it_was_put_back() {
     let folder = stop(&mut bank, US);
     bank.regions[US].nodes[0].process = Some(Nodes::start(&[folder], "threads", &flags));
     let went_back = || {
-        let status = document(&bank, US, &["status", "--tls", &tls("operator-admin")]);
+        let status = bank.document(US, &["status", "--tls", &tls("operator-admin")]);
         let mut troubles = status["troubles"].as_array()?.iter();
         Some(troubles.any(|one| one["what"] == "region_went_back"))
     };
@@ -385,7 +389,7 @@ fn notice_restore(restored: usize, partner: usize) {
 
     let dismissed = |cluster: u64| {
         let flag = format!("--dismiss={cluster}");
-        document(&bank, partner, &["transactions", &flag])["dismissed"].as_u64()
+        bank.document(partner, &["transactions", &flag])["dismissed"].as_u64()
     };
     assert_eq!(dismissed(77), Some(0), "no other cluster went back");
     assert!(dismissed(bank.regions[restored].cluster) > Some(0));
@@ -441,12 +445,10 @@ fn open(
 /// Pauses a region and sends a payment from `de` that needs it. Returns once the region `reserving`
 /// has reserved its part.
 fn hold(bank: &mut Bank, payment: &[Transfer], paused: usize, reserving: usize) -> Request {
-    let mut reader = bank.client(reserving);
     signal(bank.regions[paused].pid(), "-STOP");
     let request = Request::send(bank.client(DE), payment);
     until("the payment is reserved", || {
-        let accounts = look_up::<Account>(&mut reader, LOOKUP_ACCOUNTS, &[PAYER, PAYEE]);
-        accounts[0].debits_pending.get() + accounts[1].credits_pending.get() > 0
+        bank.has_open_transactions(reserving) == Some(true)
     });
     request
 }
@@ -457,7 +459,7 @@ fn hold_before_decision(bank: &mut Bank, payment: &[Transfer]) -> Request {
     let request = hold(bank, payment, US, DE);
     let mut north = bank.client(THIRD);
     until("the decider has reserved", || {
-        !decision_rows(&mut north).is_empty()
+        bank.has_open_transactions(THIRD) == Some(true)
     });
     // This write gives the decider's answer, which is already on its way, time to reach the
     // gateway.
@@ -510,22 +512,13 @@ fn balance(bank: &mut Bank, at: usize, id: u128) -> Account {
 
 /// Counts the payments that a decision cluster has decided to post.
 fn decisions(client: &mut Caller) -> usize {
-    let is_post = |row: &Transfer| {
-        row.flags.get() & (TransferFlags::PENDING.0 | TransferFlags::VOID_PENDING_TRANSFER.0) == 0
-    };
-    decision_rows(client).into_iter().filter(is_post).count()
-}
-
-/// Lists the reservations of a decision cluster, and their posts and voids.
-fn decision_rows(client: &mut Caller) -> Vec<Transfer> {
     let mut filter = QueryFilter::new_zeroed();
     filter.ledger = transaction::decisions::LEDGER.into();
     filter.limit = 100.into();
     let body = batch(filter.as_bytes(), size_of::<QueryFilter>());
     let body = client.request(QUERY_TRANSFERS, &body);
     let batches = Batches::parse(&body, size_of::<Transfer>()).expect("results");
-    let rows = <[Transfer]>::ref_from_bytes(batches.elements()).expect("transfers");
-    rows.to_vec()
+    batches.elements().len() / size_of::<Transfer>()
 }
 
 /// Creates the accounts of the ledger after `ledger`, which belongs to the other group.
@@ -606,24 +599,13 @@ fn reconcile(base: &TempDir, bank: &Bank, flags: &[&str], code: i32) -> String {
 
 /// Returns true if `quorate status` lists a trouble of this name for a region.
 fn reports(bank: &Bank, at: usize, trouble: &str) -> bool {
-    let status = document(bank, at, &["status"]);
+    let status = bank.document(at, &["status"]);
     let mut troubles = status["troubles"].as_array().into_iter().flatten();
     troubles.any(|found| found["what"] == trouble)
 }
 
 fn open_transactions(bank: &Bank, at: usize) -> Vec<Value> {
-    let listed = document(bank, at, &["transactions"]);
+    let listed = bank.document(at, &["transactions"]);
     let open = listed["transactions"].as_array();
     open.unwrap_or_else(|| panic!("no list: {listed}")).clone()
-}
-
-/// Runs a command against a region, and returns its JSON document, or null if there is none.
-fn document(bank: &Bank, at: usize, words: &[&str]) -> Value {
-    let region = &bank.regions[at];
-    let cluster = format!("--cluster={}", region.cluster);
-    let addresses = format!("--addresses={}", region.nodes[0].listen);
-    let mut command = quorate(words);
-    command.args([&cluster, &addresses, "--output=json"]);
-    let output = command.stdout(Stdio::piped()).output();
-    serde_json::from_slice(&output.expect("the binary runs").stdout).unwrap_or_default()
 }

@@ -30,7 +30,7 @@ Examples:
   quorate transactions --cluster 49 --addresses 127.0.0.1:4000 --dismiss 1
 
 A linked chain of transfers that spans several groups or regions runs as a transaction with \
-two-phase commit. It is open in a group from the time when the group reserves the amounts until \
+two-phase commit. It is open in a group from the time when the group accepts its part until \
 the group learns the decision, which normally takes milliseconds.";
 
 /// The maximum number of open transactions in one reply.

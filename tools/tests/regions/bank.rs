@@ -3,12 +3,14 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 
 use ledger::account::Account;
 use ledger::status::CreateTransferStatus as Status;
 use ledger::transfer::{Transfer, TransferFlags};
 use net::tigerbeetle::batches::Batches;
 use net::tigerbeetle::operation::{LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS};
+use serde_json::Value;
 use zerocopy::FromBytes;
 
 use crate::caller::{Caller, account, batch, transfer};
@@ -324,13 +326,35 @@ impl Bank {
         chain
     }
 
-    /// Waits until nothing is reserved. Then checks that each payment is complete or absent, and
+    /// Runs a command against a region, and returns its JSON document, or null if there is none.
+    pub(crate) fn document(&self, at: usize, words: &[&str]) -> Value {
+        let region = &self.regions[at];
+        let cluster = format!("--cluster={}", region.cluster);
+        let addresses = format!("--addresses={}", region.nodes[0].listen);
+        let mut command = quorate(words);
+        command.args([&cluster, &addresses, "--output=json"]);
+        let output = command.stdout(Stdio::piped()).output();
+        serde_json::from_slice(&output.expect("the binary runs").stdout).unwrap_or_default()
+    }
+
+    /// Returns whether a cluster has an open transaction, or `None` if it does not answer.
+    pub(crate) fn has_open_transactions(&self, at: usize) -> Option<bool> {
+        let listed = self.document(at, &["transactions"]);
+        Some(!listed["transactions"].as_array()?.is_empty())
+    }
+
+    /// Waits until no transaction is open. Then checks that each payment is complete or absent, and
     /// that every two regions agree on their debts. Returns the number of complete payments.
     pub(crate) fn check(&mut self, payments: &[Vec<Transfer>]) -> usize {
         let places: Vec<usize> = (0..self.regions.len())
             .filter(|at| !self.regions[*at].decides)
             .collect();
         let mut clients: Vec<Caller> = places.iter().map(|&at| self.client(at)).collect();
+        // A payment may reach a region after that region was asked, so each is asked twice.
+        until("no transaction is open", || {
+            let mut twice = places.iter().chain(&places);
+            twice.all(|at| self.has_open_transactions(*at) == Some(false))
+        });
         let mut books = Vec::new();
         for (&at, client) in places.iter().zip(&mut clients) {
             let others = self
@@ -341,14 +365,9 @@ impl Bank {
                 .flat_map(Region::accounts_for)
                 .chain([PAYER, PAYEE])
                 .collect();
-            let mut accounts = Vec::new();
-            until("nothing is reserved", || {
-                accounts = look_up::<Account>(client, LOOKUP_ACCOUNTS, &ids);
-                let pending = accounts
-                    .iter()
-                    .map(|one| one.debits_pending.get() + one.credits_pending.get());
-                pending.sum::<u128>() == 0
-            });
+            let accounts = look_up::<Account>(client, LOOKUP_ACCOUNTS, &ids);
+            let is_free = |one: &Account| one.debits_pending == 0 && one.credits_pending == 0;
+            assert!(accounts.iter().all(is_free), "{accounts:?}");
             let posted = |one: &Account| (one.debits_posted.get(), one.credits_posted.get());
             let (debits, credits): (Vec<u128>, Vec<u128>) = accounts.iter().map(posted).unzip();
             assert_eq!(debits.iter().sum::<u128>(), credits.iter().sum::<u128>());
