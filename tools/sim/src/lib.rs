@@ -62,6 +62,7 @@ pub mod jsonl;
 pub mod judges;
 mod keeper;
 mod kept;
+mod ledger_reads;
 pub mod linear;
 mod links;
 pub mod machine;

@@ -346,6 +346,31 @@ mod list {
             &[10_000_000],
         ),
         (
+            "stack-spends-what-an-intent-needs",
+            Books(B::IntentTakesNothing),
+            &[10_000_000],
+        ),
+        (
+            "stack-does-not-wait-for-an-intent",
+            Books(B::RefusedForAnIntent),
+            &[10_000_000],
+        ),
+        (
+            "stack-spends-an-id-for-every-objection",
+            Books(B::EveryObjectionSpends),
+            &[10_000_000],
+        ),
+        (
+            "stack-lets-chains-overtake",
+            Chains(X::ChainsOvertake),
+            &[10_000_000],
+        ),
+        (
+            "stack-posts-out-of-order",
+            Chains(X::PostsOutOfOrder),
+            &[10_000_000],
+        ),
+        (
             "backup-does-not-confirm-idle-groups",
             Backup(K::IdleGroupUnconfirmed),
             &[20_000_000],

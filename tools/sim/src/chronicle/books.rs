@@ -8,15 +8,21 @@ use ledger::ledger::Ledger;
 use raft::ids::Index;
 use raft::state_machine::{Command, StateMachine};
 use shard::sessions::Sessions;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+use zerocopy::IntoBytes;
 
 use super::Chronicle;
+use crate::ledger_reads::{open_transactions, state_of};
 use crate::verdict::Scope;
 
 /// A ledger after one entry.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Books {
     pub(crate) audit: Audit,
-    /// True if the entry added an account or a transfer, or used up an id.
+    /// A hash of the open transactions and their states, or 0 if there are none.
+    open: u64,
+    /// True if the entry added an account or a transfer, used up an id, or opened, decided or ended
+    /// a transaction.
     pub(crate) has_changed: bool,
     /// True if the entry added an account or posted an amount, for which it took a timestamp.
     has_booked: bool,
@@ -64,9 +70,16 @@ impl Chronicle {
         let audit = ledger.audit();
         let rows = |it: &Audit| it.accounts.get() + it.transfers.get() + it.ids_spent.get();
         let sums = |it: &Audit| (it.accounts, it.debits_posted);
+        let open = open_transactions(ledger).iter().fold(0, |hash, one| {
+            let state = state_of(ledger, one.number.get()).state;
+            xxh3_64_with_seed(&[one.as_bytes(), state.as_bytes()].concat(), hash)
+        });
+        let (rows_before, open_before) =
+            before.map_or((0, 0), |(_, books)| (rows(&books.audit), books.open));
         let books = Books {
             audit,
-            has_changed: rows(&audit) > before.map_or(0, |(_, books)| rows(&books.audit)),
+            open,
+            has_changed: rows(&audit) > rows_before || open != open_before,
             has_booked: before.is_some_and(|(_, books)| sums(&books.audit) != sums(&audit)),
             seen_at: inner.now,
         };

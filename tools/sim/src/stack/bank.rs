@@ -16,7 +16,7 @@ use crate::verdict::Scope;
 
 /// The number of accounts in each ledger. The first lends without a limit, and the others may not
 /// be overdrawn.
-const ACCOUNTS: u64 = 4;
+pub(super) const ACCOUNTS: u64 = 4;
 /// Other regions may debit the accounts whose number is below this constant.
 const OPEN_ACCOUNTS: u64 = 2;
 /// The number of the account that receives payments, and is occasionally emptied and closed for a
@@ -30,6 +30,9 @@ pub(super) const OWED_BY: u64 = OWED_TO + 3;
 /// The spacing of the regions' ledger numbers. It is divisible by every number of groups used here,
 /// so a region's first ledger is in group 0.
 const LEDGERS_APART: u64 = 720_720;
+/// The largest amount of a transfer that is meant to test its account's limit. Balances are of this
+/// size, so that many such transfers fail, and their results depend on open chains.
+const SPENDING_MAX: u64 = 300;
 
 /// A payment: one transfer or a chain, each transfer with the group that keeps it.
 pub(super) type Events = Vec<(Scope, Transfer)>;
@@ -159,35 +162,85 @@ impl Bank {
             .collect()
     }
 
-    /// Draws a payment of a client in the region `home`; `number` makes its ids unique.
-    pub(super) fn payment(&self, home: usize, number: u64, chance: &mut Chance) -> Events {
+    /// Draws a payment of a client in the region `home`; `number` makes its ids unique. It may post
+    /// or void `pendings`.
+    pub(super) fn payment(
+        &self,
+        home: usize,
+        number: u64,
+        pendings: &Events,
+        chance: &mut Chance,
+    ) -> Events {
         let mut events = match chance.below(12) {
             0 => closing(self.group_in(home, chance)),
             1 => vec![self.transfer(home, home, chance)],
+            2..=6 => {
+                let mut events = self.pattern(home, number, pendings, chance);
+                if chance.permille(500) {
+                    events.extend(self.anywhere(home, chance));
+                }
+                events
+            }
             _ => {
                 let length = chance.pick(&[2, 2, 2, 3, 4]);
                 let at_home = chance.below(length);
-                let transfer = |place| {
-                    let is_anywhere = place != at_home && chance.permille(800);
-                    let cluster = if is_anywhere {
-                        chance.place(self.keepers())
-                    } else {
-                        home
-                    };
-                    match self.settles && cluster != home {
-                        true => self.settled_transfers(home, cluster, chance),
-                        false => vec![self.transfer(home, cluster, chance)],
-                    }
+                let transfer = |place| match place != at_home && chance.permille(800) {
+                    true => self.anywhere(home, chance),
+                    false => vec![self.transfer(home, home, chance)],
                 };
                 (0..length).flat_map(transfer).collect()
             }
         };
         let last = events.len() - 1;
         for (place, (_, event)) in events.iter_mut().enumerate() {
-            event.id = (u128::from(number + 1) << 8 | place as u128).into();
+            event.id = transfer_id(number, place).into();
             event.flags |= u16::from(place < last) * TransferFlags::LINKED.0;
         }
         events
+    }
+
+    /// Draws the start of a chain whose transfers have flags, or depend on balances or on each
+    /// other. They are all in the region `home`, because other regions accept no flags.
+    fn pattern(&self, home: usize, number: u64, pendings: &Events, chance: &mut Chance) -> Events {
+        let (here, there) = (self.group_in(home, chance), self.group_in(home, chance));
+        let (first, second) = (spending(here, chance), spending(there, chance));
+        match chance.below(13) {
+            0 => [closing(here), closing(there)].concat(),
+            1 => {
+                let sweep = |one: Transfer| one.with_flags(TransferFlags::BALANCING_DEBIT);
+                vec![(here, sweep(first)), (there, sweep(second))]
+            }
+            // The last transfer spends what the first pays in.
+            2 => {
+                let loan = first.between(account_id(here.group, 0), first.debit_account_id.get());
+                let between = self.transfer(home, home, chance);
+                vec![(here, loan), between, (here, first)]
+            }
+            // The chain succeeds only if an account has a certain balance.
+            3 => {
+                let void = Transfer::new(0, ledger(here), 0).voiding(transfer_id(number, 0));
+                vec![(here, first.pending(0)), (here, void), (there, second)]
+            }
+            4 | 5 => {
+                let timeout = chance.pick(&[0, 1]);
+                let both = [(); 2].map(|()| self.transfer(home, home, chance));
+                Vec::from(both.map(|(scope, event)| (scope, event.pending(timeout))))
+            }
+            6..=8 if !pendings.is_empty() => {
+                let resolve = |one: &(Scope, Transfer)| (one.0, resolution(&one.1, chance));
+                pendings.iter().map(resolve).collect()
+            }
+            _ => vec![(here, first), (there, second)],
+        }
+    }
+
+    /// Draws the transfers by which a chain from the region `home` pays in any region.
+    fn anywhere(&self, home: usize, chance: &mut Chance) -> Events {
+        let cluster = chance.place(self.keepers());
+        match self.settles && cluster != home {
+            true => self.settled_transfers(home, cluster, chance),
+            false => vec![self.transfer(home, cluster, chance)],
+        }
     }
 
     fn group_in(&self, cluster: usize, chance: &mut Chance) -> Scope {
@@ -219,6 +272,46 @@ impl Bank {
             scope,
             transfer(scope, from, to, 1 + u128::from(chance.below(100))),
         )
+    }
+}
+
+fn transfer_id(payment: u64, place: usize) -> u128 {
+    u128::from(payment + 1) << 8 | place as u128
+}
+
+/// Returns the number of the payment that an id would belong to, and the transfer's index in it.
+pub(super) fn payment_of(id: u128) -> Option<(usize, usize)> {
+    let number = usize::try_from(id >> 8).ok()?.checked_sub(1)?;
+    Some((number, usize::from(id as u8)))
+}
+
+/// Returns whether an id has the form that a reconciliation gives to its counter-entries.
+pub(super) const fn is_counter_entry(id: u128) -> bool {
+    id >> 95 & 1 == 1 && id & 0x7_ffff == 3 << 4
+}
+
+/// Returns the number that an account has within its ledger.
+pub(super) const fn account_number(id: u128) -> usize {
+    (id as u64 - 1) as usize
+}
+
+/// Draws a transfer from an account that has a limit and is never closed.
+fn spending(scope: Scope, chance: &mut Chance) -> Transfer {
+    let from = chance.between(1, CLOSED_ACCOUNT - 1);
+    let to = (from + 1 + chance.below(ACCOUNTS - 1)) % ACCOUNTS;
+    transfer(scope, from, to, chance.between(1, SPENDING_MAX).into())
+}
+
+/// Draws a post or a void. It may omit the ledger if the pending transfer is already stored, because
+/// otherwise two requests could send it to different groups.
+fn resolution(pending: &Transfer, chance: &mut Chance) -> Transfer {
+    let names_ledger = pending.timestamp == 0 || chance.permille(500);
+    let event = Transfer::new(0, u32::from(names_ledger) * pending.ledger.get(), 0);
+    let (id, half) = (pending.id.get(), pending.amount.get() / 2);
+    match chance.below(3) {
+        0 => event.voiding(id),
+        1 => event.posting(id).with_amount(half),
+        _ => event.posting(id).with_amount(u128::MAX),
     }
 }
 

@@ -10,8 +10,10 @@
 //!
 //! A restore excuses only the payments that it has lost: in the restored region if that was a
 //! payee, and everywhere if the decision was lost. In worlds with backups, `restored` checks those
-//! payments too.
+//! payments too. `isolation` checks the reasons for refusals, and the order within a request.
 
+mod balances;
+mod isolation;
 mod restored;
 
 use std::collections::BTreeSet;
@@ -19,22 +21,24 @@ use std::convert::Infallible;
 
 use engine::changes::Cursor;
 use ledger::account::AccountFlags;
-use ledger::change::{Change, ChangesFilter};
+use ledger::change::Change;
 use ledger::instruction::operation;
 use ledger::ledger::Ledger;
 use ledger::limits::SAFE_RETRIES_LEVEL;
 use ledger::partners::PartnerPayment;
 use ledger::status::{CreateResult, CreateTransferStatus};
-use ledger::transaction::{OpenFilter, OpenTransaction};
+use ledger::transaction::OpenTransaction;
 use ledger::transfer::{Transfer, TransferFlags};
 use raft::state_machine::StateMachine;
 use transaction::address;
-use zerocopy::{FromBytes, FromZeros, IntoBytes};
+use zerocopy::FromBytes;
 
+use self::isolation::Requests;
 use crate::chance::Chance;
 use crate::federation::account_id;
+use crate::ledger_reads::{changes, open_transactions, read};
 use crate::node::cluster_id;
-use crate::stack::bank::{CLOSED_ACCOUNT, Events};
+use crate::stack::bank::{CLOSED_ACCOUNT, Events, payment_of};
 use crate::stack::{MILLISECOND, SECOND, Stack, worlds};
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
@@ -77,6 +81,7 @@ struct Payment {
 #[derive(Default)]
 pub(super) struct Payments {
     all: Vec<Payment>,
+    requests: Requests,
     restored: BTreeSet<usize>,
     /// The changes that a reader had seen of a group, just before its cluster was restored.
     readers: Vec<(Scope, Vec<Change>)>,
@@ -105,6 +110,28 @@ impl Payments {
         (self.all[number].home == home).then_some(number)
     }
 
+    /// Returns the pending transfers of the latest payment from the region `home` that leaves some.
+    /// Those that are in the books have their timestamps.
+    pub(super) fn pendings(&self, world: &World, home: usize) -> Events {
+        let left = |events: &Events| -> Events {
+            let is_left = |(_, event): &&(Scope, Transfer)| {
+                event.flags().has(TransferFlags::PENDING)
+                    && events.iter().all(|(_, other)| other.pending_id != event.id)
+            };
+            let stored = |one: &(Scope, Transfer)| (one.0, world.stored(one).unwrap_or(one.1));
+            events.iter().filter(is_left).map(stored).collect()
+        };
+        let own = self.all.iter().rev().filter(|one| one.home == home);
+        let found = own.map(|one| left(&one.events)).find(|all| !all.is_empty());
+        found.unwrap_or_default()
+    }
+
+    /// Returns the transfer of a payment that has this id.
+    fn transfer(&self, id: u128) -> Option<&Transfer> {
+        let (number, place) = payment_of(id)?;
+        Some(&self.all.get(number)?.events.get(place)?.1)
+    }
+
     /// Records that a payer sends a new request with these payments, and returns their transfers.
     pub(super) fn sent(
         &mut self,
@@ -112,6 +139,10 @@ impl Payments {
         payer: usize,
         payments: &[usize],
     ) -> Vec<Transfer> {
+        let events = payments.iter().flat_map(|number| &self.all[*number].events);
+        let scopes = events.map(|(scope, _)| *scope).collect();
+        let home = self.all[payments[0]].home;
+        self.requests.sent(world, (payer, home), payments, scopes);
         let mut transfers = Vec::new();
         for number in payments {
             let payment = &mut self.all[*number];
@@ -145,6 +176,8 @@ impl Payments {
         mut results: &[CreateResult],
     ) -> Result<(), Broken> {
         use CreateTransferStatus as S;
+        let may_reconcile = world.plan.has_backup() && !self.restored.is_empty();
+        self.requests.answered(world, payer, results, may_reconcile);
         for &number in payments {
             let payment = &mut self.all[number];
             let own = results
@@ -173,7 +206,11 @@ impl Payments {
                     payment.broken(number, "it was refused, although it had happened before")
                 );
             }
-            if is_quiet && (has(S::PendingTransferExpired) || is_late) {
+            let has_expired = payment.events.iter().zip(own).any(|(event, result)| {
+                result.transfer_status() == Some(S::PendingTransferExpired)
+                    && !world.resolves_too_late(event, result.timestamp.get())
+            });
+            if is_quiet && (has_expired || is_late) {
                 return Err(payment.broken(
                     number,
                     "it expired or hung, although nothing was in its way",
@@ -207,9 +244,10 @@ impl Payments {
             let cursor = seen
                 .iter()
                 .fold(None, |_, one| Some(Cursor::advance(&mut anchor, one)));
-            let read = |number| Ok::<_, Infallible>(now.get(number as usize).copied());
+            let from = |number: u64| now.iter().find(|one| one.number.get() >= number);
+            let read = |number| Ok::<_, Infallible>(from(number).copied());
             let continues = cursor
-                .zip(now.get(seen.len().wrapping_sub(1)))
+                .zip(seen.last().and_then(|last| from(last.number.get())))
                 .is_some_and(|(cursor, found)| cursor.verify(found, read) != Ok(None));
             if continues != now.starts_with(seen) && !seen.is_empty() {
                 return Err(Broken::Acknowledged {
@@ -232,6 +270,7 @@ impl Payments {
         complete: &BTreeSet<usize>,
     ) {
         self.restored.insert(cluster);
+        self.requests.went_back(cluster);
         let all = self.all.iter_mut().enumerate();
         for (_, payment) in all.filter(|(number, _)| !complete.contains(number)) {
             let has_part_in = |is_it: &dyn Fn(usize) -> bool| {
@@ -339,7 +378,7 @@ impl Stack {
             }
             has_orphans |= !open.is_empty();
         }
-        // A request that closes an account waits for orphaned transactions on it, so it may stay
+        // A request waits for an orphaned transaction on which its result depends, so it may stay
         // unanswered.
         let number = self
             .payers
@@ -411,6 +450,7 @@ impl World {
             payment.judge(self, number)?;
         }
         stack.payments.judge_readers(self)?;
+        stack.payments.judge_isolation(self, &stack.bank)?;
         if !self.plan.has_backup() {
             return stack.judge_reports(self);
         }
@@ -468,15 +508,8 @@ impl World {
 
     /// Returns all changes of a group.
     fn changes(&self, scope: Scope) -> Vec<Change> {
-        let (mut all, mut filter) = (Vec::new(), ChangesFilter::new_zeroed());
-        loop {
-            (filter.number_min, filter.limit) = ((all.len() as u64).into(), u32::MAX.into());
-            let page: Vec<Change> = self.read(scope, operation::GET_CHANGES, filter.as_bytes());
-            if page.is_empty() {
-                return all;
-            }
-            all.extend(page);
-        }
+        let ledger = self.newest_ledger(scope);
+        ledger.map_or(Vec::new(), |ledger| changes(ledger, 0))
     }
 
     fn the_stack(&self) -> &Stack {
@@ -501,31 +534,23 @@ impl World {
         newest.machine.machine().ledger()
     }
 
-    fn has_transfer(&self, (scope, event): &(Scope, Transfer)) -> bool {
-        self.newest_ledger(*scope)
-            .is_some_and(|ledger| ledger.transfer(event.id.get()).is_some())
+    fn stored(&self, (scope, event): &(Scope, Transfer)) -> Option<Transfer> {
+        self.newest_ledger(*scope)?.transfer(event.id.get())
+    }
+
+    fn has_transfer(&self, event: &(Scope, Transfer)) -> bool {
+        self.stored(event).is_some()
+    }
+
+    /// Returns whether an event posts or voids a pending transfer whose timeout has passed at `time`.
+    fn resolves_too_late(&self, (scope, event): &(Scope, Transfer), time: u64) -> bool {
+        let ledger = self.newest_ledger(*scope);
+        let expiry = ledger.and_then(|it| it.transfer(event.pending_id.get())?.expires_at());
+        expiry.is_some_and(|expiry| expiry <= time)
     }
 
     fn read<T: FromBytes>(&self, scope: Scope, operation: u8, body: &[u8]) -> Vec<T> {
         let ledger = self.newest_ledger(scope);
         ledger.map_or(Vec::new(), |ledger| read(ledger, operation, body))
     }
-}
-
-fn open_transactions(ledger: &Ledger) -> Vec<OpenTransaction> {
-    let filter = OpenFilter {
-        before: u64::MAX.into(),
-        limit: u32::MAX.into(),
-        ..OpenFilter::default()
-    };
-    read(ledger, operation::GET_OPEN_TRANSACTIONS, filter.as_bytes())
-}
-
-fn read<T: FromBytes>(ledger: &Ledger, operation: u8, body: &[u8]) -> Vec<T> {
-    let mut reply = Vec::new();
-    ledger.query(operation, body, &mut reply);
-    let elements = reply.chunks_exact(size_of::<T>());
-    elements
-        .filter_map(|element| T::read_from_bytes(element).ok())
-        .collect()
 }

@@ -217,9 +217,11 @@ impl Stack {
             payments.push(
                 match earlier.filter(|earlier| !payments.contains(earlier)) {
                     Some(earlier) => earlier,
-                    None => self
-                        .payments
-                        .add(cluster, |number| self.bank.payment(cluster, number, chance)),
+                    None => {
+                        let pendings = self.payments.pendings(world, cluster);
+                        let draw = |number| self.bank.payment(cluster, number, &pendings, chance);
+                        self.payments.add(cluster, draw)
+                    }
                 },
             );
         }

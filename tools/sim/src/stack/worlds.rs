@@ -104,7 +104,10 @@ pub(super) fn focus(planted: &Planted) -> Option<(World, &'static [Action])> {
         }
         Books(B::WithdrawsAfterDelegation) => ((2, 1, 1, Faults::Mild), &[Action::CutRegion]),
         Chains(X::SilentDeciderKept) => ((2, 1, 2, Faults::None), &[]),
-        Chains(X::HolderNotAwaited) => ((1, 2, 0, Faults::None), &[]),
+        // Within a cluster, a chain that gives up is tried again.
+        Chains(X::HolderNotAwaited) => ((2, 1, 0, Faults::None), &[]),
+        Books(B::IntentTakesNothing | B::RefusedForAnIntent | B::EveryObjectionSpends)
+        | Chains(X::ChainsOvertake | X::PostsOutOfOrder) => ((1, 2, 0, Faults::None), &[]),
         Turn(shard::mutants::Mutant::AnyReplicaRefuses) => ((1, 3, 0, Faults::Storm), &[]),
         Backup(K::IdleGroupUnconfirmed) => ((1, 4, 0, Faults::Storm), &[]),
         Backup(K::CutByEntryClock) => ((1, 3, 0, Faults::Clocks), &[Action::TrialRestore]),

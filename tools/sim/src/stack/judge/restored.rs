@@ -13,14 +13,16 @@ use ledger::instruction::operation;
 use ledger::ledger::Ledger;
 use ledger::partners::PartnerPayment;
 use ledger::payment::PaymentPart;
+use ledger::status::CreateTransferStatus;
 use ledger::transaction::{OpenTransaction, State, reservation_id};
 use ledger::transfer::Transfer;
 use shard::sessions::Sessions;
 use transaction::address;
 use transaction::reconcile::{Case, Outcome};
 
-use super::{Payment, Payments, open_transactions};
+use super::{Payment, Payments};
 use crate::federation::account_id;
+use crate::ledger_reads::{open_transactions, read, state_of};
 use crate::stack::Stack;
 use crate::stack::backup_judge::broken;
 use crate::stack::bank::{Bank, OWED_BY, OWED_TO};
@@ -33,10 +35,18 @@ const SETTLED: &str = "regions agree after a reconciliation";
 fn reserved(ledger: &Ledger) -> BTreeMap<u128, OpenTransaction> {
     let transfers = open_transactions(ledger).into_iter().flat_map(|open| {
         let ids = (0..).map(move |event| reservation_id(open.number.get(), event));
-        let reservations = ids.map_while(|id| ledger.transfer(id));
+        let look_up = operation::LOOKUP_PAYMENT_TRANSFERS;
+        let reservations =
+            ids.map_while(move |id| read::<Transfer>(ledger, look_up, &id.to_le_bytes()).pop());
         reservations.map(move |reservation| (reservation.pending_id.get(), open))
     });
     transfers.collect()
+}
+
+/// Returns whether a transaction's part was voided because one of its own transfers broke a rule.
+fn has_objected(ledger: &Ledger, number: u128) -> bool {
+    let status = CreateTransferStatus::from_number(state_of(ledger, number).status.get());
+    status.is_some_and(CreateTransferStatus::spends_id)
 }
 
 impl Payment {
@@ -56,7 +66,7 @@ impl Payment {
 
 impl Payments {
     /// Checks that a payment of which a restored cluster has posted a part will become whole: the
-    /// other parts are posted, or they are reserved and their decider has posted.
+    /// other parts are posted, or they are reserved and their decider has decided to post.
     pub(in crate::stack) fn judge_chains(
         &self,
         cluster: usize,
@@ -69,8 +79,10 @@ impl Payments {
                 payment.events.iter().partition(|one| has(ledgers, one));
             let is_decided = |(scope, event): &(Scope, Transfer)| {
                 let open = reserved[scope.group as usize].get(&event.id.get());
-                let decider = open.map(|open| address::group(open.first_group.get()));
-                posted.iter().any(|(scope, _)| Some(scope.group) == decider)
+                open.is_some_and(|open| {
+                    let decider = &ledgers[address::group(open.first_group.get()) as usize];
+                    state_of(decider.inner(), open.number.get()).state == State::Posted as u32
+                })
             };
             if !posted.is_empty() && !others.into_iter().all(is_decided) {
                 return Err(payment.halved(number, posted.len()));
@@ -145,9 +157,13 @@ impl Stack {
                 world.read(scope, operation::LOOKUP_PAYMENTS, &number.to_le_bytes());
             Some((scope, *parts.iter().find(|part| part.is(State::Void))?))
         });
-        // A tombstone has no timestamp, because its part was never reserved.
-        let (tombstones, voided): (Vec<_>, Vec<_>) =
-            voids.partition(|(_, part)| part.timestamp == 0);
+        // A tombstone has no events, because its part was never reserved.
+        let (tombstones, mut voided): (Vec<_>, Vec<_>) =
+            voids.partition(|(_, part)| part.events == 0);
+        // A lost part that a retry has sent again may have been refused.
+        voided.retain(|(scope, _)| {
+            !(world.newest_ledger(*scope)).is_some_and(|it| has_objected(it, number))
+        });
         let map = self.bank.map(false);
         for (scope, part) in voided {
             let decider = (map.as_ref()).and_then(|map| map.current_address(part.decider.get()));

@@ -1,0 +1,251 @@
+//! Checks that open chains are invisible to others, and that a request's chains keep their order.
+//!
+//! - No account is overdrawn, and every change is one that a client or a reconciliation has caused.
+//! - A refusal for a balance, a closed account or a missing pending transfer is true of the posted
+//!   books at some point between the request and its spent id. So no transfer is refused because of
+//!   a chain that is voided later, or for want of what its own chain pays in.
+//! - A chain sees the effects of all earlier chains of its request, and its rows follow theirs.
+//! - A failed chain spends only the id of the transfer that its answer blames.
+//!
+//! A resolver or a reconciliation ends each transaction on its own. The last two checks therefore
+//! cover only *undisturbed* requests, which were answered before either could take part, and only
+//! the groups of the client's region.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ledger::change::ChangeKind;
+use ledger::status::{CreateResult, CreateTransferStatus};
+use ledger::transfer::Transfer;
+use transaction::resolver::PATIENCE_NS;
+
+use super::Payments;
+use super::balances::{Balances, Journal};
+use crate::faults::Kind;
+use crate::ledger_reads::changes;
+use crate::stack::bank::{Bank, is_counter_entry, payment_of};
+use crate::verdict::{Broken, Scope};
+use crate::world::World;
+
+/// The time within which a request is undisturbed. It leaves a margin for the clocks' errors.
+const UNDISTURBED_NS: u64 = PATIENCE_NS / 3;
+
+/// One request for transfers.
+struct Request {
+    payer: usize,
+    home: usize,
+    sent_at: u64,
+    payments: Vec<usize>,
+    /// For each of its groups that was not restored since, a number below which all changes had
+    /// happened when the request was sent.
+    known: BTreeMap<Scope, u64>,
+    /// The status of each transfer. The list is empty until the request is answered.
+    statuses: Vec<Option<CreateTransferStatus>>,
+    is_undisturbed: bool,
+}
+
+/// A transfer of an answered request.
+struct Judged<'a> {
+    scope: Scope,
+    event: &'a Transfer,
+    status: CreateTransferStatus,
+    /// The transfers before it in its chain.
+    earlier: &'a [(Scope, Transfer)],
+}
+
+/// Every request of a run.
+#[derive(Default)]
+pub(super) struct Requests {
+    all: Vec<Request>,
+    /// For each group, the number after that of the latest change that was seen.
+    seen: BTreeMap<Scope, u64>,
+}
+
+impl Requests {
+    /// Records a new request of a payer in the region `home`, which has transfers in these groups.
+    pub(super) fn sent(
+        &mut self,
+        world: &World,
+        (payer, home): (usize, usize),
+        payments: &[usize],
+        scopes: BTreeSet<Scope>,
+    ) {
+        let known = |scope: Scope| {
+            let seen = self.seen.entry(scope).or_default();
+            let ledger = world.newest_ledger(scope);
+            let last = ledger.and_then(|ledger| changes(ledger, *seen).pop());
+            *seen = last.map_or(*seen, |last| last.number.get() + 1);
+            (scope, *seen)
+        };
+        let known = scopes.into_iter().map(known).collect();
+        self.all.push(Request {
+            payer,
+            home,
+            sent_at: world.now,
+            payments: payments.to_vec(),
+            known,
+            statuses: Vec::new(),
+            is_undisturbed: false,
+        });
+    }
+
+    /// Records the answer to a payer's latest request.
+    pub(super) fn answered(
+        &mut self,
+        world: &World,
+        payer: usize,
+        results: &[CreateResult],
+        may_reconcile: bool,
+    ) {
+        let request = self.all.iter_mut().rfind(|one| one.payer == payer);
+        let request = request.expect("the payer has sent it");
+        request.statuses = results.iter().map(CreateResult::transfer_status).collect();
+        // A clock that jumps makes a resolver take a young transaction for abandoned.
+        let has_jumps = [Kind::ClockStep, Kind::Strobe, Kind::Freeze]
+            .iter()
+            .any(|kind| world.faults.contains_key(kind.name()));
+        request.is_undisturbed =
+            world.now - request.sent_at < UNDISTURBED_NS && !has_jumps && !may_reconcile;
+    }
+
+    /// Forgets the history of a cluster that was restored.
+    pub(super) fn went_back(&mut self, cluster: usize) {
+        let known = self.all.iter_mut().map(|request| &mut request.known);
+        for numbers in known.chain([&mut self.seen]) {
+            numbers.retain(|scope, _| scope.cluster != cluster);
+        }
+    }
+}
+
+impl Payments {
+    /// Compares the answers with the history of every group that keeps ledgers.
+    pub(super) fn judge_isolation(&self, world: &World, bank: &Bank) -> Result<(), Broken> {
+        let keepers = world.scopes().filter(|one| bank.keeps_ledgers(one.cluster));
+        for scope in keepers {
+            let journal = Journal::new(&world.changes(scope), self);
+            if let Some(after) = journal.states.iter().position(Balances::has_overdraft) {
+                let id = journal.rows[after - 1].id;
+                return Err(broken(scope, id, "it has overdrawn an account"));
+            }
+            let is_booked = |id: u128| world.plan.has_backup() && is_counter_entry(id);
+            if let Some(id) = journal.foreign.iter().find(|id| !is_booked(**id)) {
+                return Err(broken(scope, *id, "it is a change that nobody asked for"));
+            }
+            for request in &self.requests.all {
+                self.judge_request(request, scope, &journal)?;
+            }
+            self.judge_spent_ids(scope, &journal)?;
+        }
+        Ok(())
+    }
+
+    /// Returns a request's transfers with their statuses, or nothing if it was not answered.
+    fn judged<'a>(&'a self, request: &'a Request) -> impl Iterator<Item = Judged<'a>> {
+        let places = request.payments.iter().flat_map(move |&payment| {
+            (0..self.all[payment].events.len()).map(move |place| (payment, place))
+        });
+        let answered = places.zip(&request.statuses);
+        answered.filter_map(move |((payment, place), status)| {
+            let events = &self.all[payment].events;
+            Some(Judged {
+                scope: events[place].0,
+                event: &events[place].1,
+                status: (*status)?,
+                earlier: &events[..place],
+            })
+        })
+    }
+
+    /// Checks the refusals and the order of a request's transfers in one group.
+    fn judge_request(
+        &self,
+        request: &Request,
+        scope: Scope,
+        journal: &Journal,
+    ) -> Result<(), Broken> {
+        let Some(known) = request.known.get(&scope) else {
+            return Ok(());
+        };
+        let first = journal.rows.partition_point(|row| row.number < *known);
+        let keeps_order = request.is_undisturbed && scope.cluster == request.home;
+        // These are the indexes of the rows that the request has added so far.
+        let mut own: Vec<usize> = Vec::new();
+        for judged in self.judged(request).filter(|one| one.scope == scope) {
+            let id = judged.event.id.get();
+            if !self.is_true(&judged, journal, first, &own) {
+                let how = "it was refused for a reason that the posted books never gave";
+                return Err(broken(scope, id, how));
+            }
+            let adds_row =
+                judged.status == CreateTransferStatus::Created || judged.status.spends_id();
+            if let Some(&place) = journal.places.get(&id).filter(|_| adds_row && keeps_order) {
+                if own.last().is_some_and(|last| *last > place) {
+                    let how = "it has overtaken an earlier transfer of its request";
+                    return Err(broken(scope, id, how));
+                }
+                own.push(place);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether a status was true at some point from the row `first` on. The rows in `own`
+    /// count at every such point, because earlier chains of the request have added them.
+    fn is_true(&self, judged: &Judged<'_>, journal: &Journal, first: usize, own: &[usize]) -> bool {
+        use CreateTransferStatus as S;
+        let event = judged.event;
+        let state_at = |point: usize| {
+            let mut balances = journal.states[point];
+            for place in own.iter().filter(|place| **place >= point) {
+                balances.apply(&journal.rows[*place].movement);
+            }
+            for (_, earlier) in judged.earlier.iter().filter(|one| one.0 == judged.scope) {
+                balances.execute(earlier, self);
+            }
+            balances
+        };
+        let spent_at = journal.places.get(&event.id.get()).copied();
+        let mut states = (first..=spent_at.unwrap_or(journal.rows.len())).map(state_at);
+        match judged.status {
+            S::ExceedsCredits => states.any(|state| {
+                state.available(event.debit_account_id.get()) < event.amount.get() as i128
+            }),
+            S::DebitAccountAlreadyClosed | S::CreditAccountAlreadyClosed => {
+                states.any(|state| state.has_closed_account())
+            }
+            S::PendingTransferNotFound => {
+                let pending = journal.places.get(&event.pending_id.get());
+                pending.is_none_or(|place| {
+                    let is_stored = journal.rows[*place].movement.kind == ChangeKind::Pending;
+                    !is_stored || *place >= first && !own.contains(place)
+                })
+            }
+            _ => true,
+        }
+    }
+
+    /// Checks that a payer was told of each id that a group of its region has spent.
+    fn judge_spent_ids(&self, scope: Scope, journal: &Journal) -> Result<(), Broken> {
+        let (mut told, mut checked) = (BTreeSet::new(), BTreeMap::new());
+        for request in &self.requests.all {
+            let spending = self.judged(request).filter(|one| one.status.spends_id());
+            told.extend(spending.map(|one| one.event.id.get()));
+            for payment in &request.payments {
+                *checked.entry(*payment).or_insert(true) &=
+                    request.is_undisturbed && request.home == scope.cluster;
+            }
+        }
+        let rows = journal.rows.iter();
+        let mut spent = rows.filter(|row| row.movement.kind == ChangeKind::Spent);
+        let is_checked = |(payment, _)| checked.get(&payment) == Some(&true);
+        let untold =
+            spent.find(|row| payment_of(row.id).is_some_and(is_checked) && !told.contains(&row.id));
+        let how = "its id is spent, although no answer blamed it";
+        untold.map_or(Ok(()), |row| Err(broken(scope, row.id, how)))
+    }
+}
+
+fn broken(scope: Scope, id: u128, how: &str) -> Broken {
+    Broken::Panicked(format!(
+        "chains are isolated: {scope}: transfer {id:#x}: {how}"
+    ))
+}
