@@ -4,6 +4,7 @@
 
 mod chains;
 mod limits;
+mod recipes;
 mod rules;
 mod tls;
 
