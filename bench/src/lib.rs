@@ -2,7 +2,8 @@
 //!
 //! `run()` starts a cluster, loads it, verifies every transfer on every replica, and returns a
 //! report. The module `roll` replaces or upgrades nodes under load, `reads` measures payments
-//! beside the worst reads, `world` runs regions with realistic delays between them, `drill`
+//! beside the worst reads, `exchanges` measures chains over two groups,
+//! `world` runs regions with realistic delays between them, `drill`
 //! restores clusters from their backup, and `faults` injects failures. All of them start their
 //! nodes with the same launcher.
 #![forbid(unsafe_code)]
@@ -24,6 +25,7 @@ mod connection;
 mod control;
 pub mod drill;
 pub mod error;
+pub mod exchanges;
 pub mod faults;
 mod generator;
 pub mod hiccup;

@@ -376,7 +376,7 @@ const LOG_BYTES_MAX: u64 = 4 << 30;
 
 /// Fills in the options that were left open: limits that the run will not reach, and the amounts of
 /// memory and log to prepare.
-fn with_limits(options: &Options) -> Options {
+pub(crate) fn with_limits(options: &Options) -> Options {
     let seconds = (options.duration + options.warmup).as_secs_f64() + 1.0;
     let wanted = (options.rate.unwrap_or(RATE_MAX) * seconds * 1.2) as u64;
     let total = wanted.max(TRANSFERS_MIN);

@@ -15,6 +15,7 @@ mod crossing;
 mod damaged;
 mod deployment;
 mod drills;
+mod exchanges;
 mod expiry;
 mod faults;
 mod history;

@@ -2,6 +2,7 @@
 //! result and prints a report.
 
 mod drill;
+mod exchanges;
 mod reads;
 mod roll;
 mod world;
@@ -41,6 +42,7 @@ Examples:
   quorate bench --cold
   quorate bench --roll
   quorate bench --drill
+  quorate bench --exchanges
   quorate bench --reads 10000000 --accounts 1000000 --batch 1
 
 Without --rate the load is a closed loop: each client sends its next batch when the previous one \
@@ -54,7 +56,7 @@ the files that --world needs.";
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
     /// Number of replicas; each is a process on this machine
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=5), help_heading = "Cluster")]
+    #[arg(long, value_name = "N", default_value_t = 3, default_value_if("exchanges", "true", "1"), value_parser = clap::value_parser!(u32).range(1..=5), help_heading = "Cluster")]
     pub(crate) replicas: u32,
 
     /// Number of cores of each replica
@@ -62,7 +64,7 @@ pub(crate) struct Arguments {
     pub(crate) cores: u32,
 
     /// Number of Raft groups, spread over the cores; at most --clients
-    #[arg(long, value_name = "N", default_value_t = 1, default_value_if("drill", "true", "4"), value_parser = clap::value_parser!(u32).range(1..=65_536), help_heading = "Cluster")]
+    #[arg(long, value_name = "N", default_value_t = 1, default_value_if("drill", "true", "4"), default_value_if("exchanges", "true", "2"), value_parser = clap::value_parser!(u32).range(1..=65_536), help_heading = "Cluster")]
     pub(crate) groups: u32,
 
     /// I/O driver [default: glommio if io_uring works, otherwise threads]
@@ -196,6 +198,9 @@ pub(crate) struct Arguments {
 
     #[command(flatten)]
     pub(crate) drill: drill::Drill,
+
+    #[command(flatten)]
+    pub(crate) exchanges: exchanges::Exchanges,
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
@@ -277,6 +282,9 @@ fn measure(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     }
     if let Some(transfers) = arguments.reads.reads {
         return reads::measure(transfers, &options, output);
+    }
+    if arguments.exchanges.exchanges {
+        return exchanges::measure(&options, output);
     }
     if arguments.drill.drill {
         let place = place(arguments)?;
