@@ -224,17 +224,21 @@ impl Ledger {
         }
     }
 
-    /// Starts a command at `time` and expires the pending transfers that are due. Returns the
-    /// timestamps for the command's events.
-    fn begin(&mut self, time: u64) -> Timestamps {
+    /// Returns the timestamps for a command at `time`.
+    fn times(&self, time: u64) -> Timestamps {
         let earliest = if is_planted(Mutant::TimestampFromClock) {
             1
         } else {
             self.timestamp + 1
         };
-        let times = self
-            .lane()
-            .starting(time.min(COMMAND_TIME_MAX).max(earliest));
+        self.lane()
+            .starting(time.min(COMMAND_TIME_MAX).max(earliest))
+    }
+
+    /// Starts a command at `time` and expires the pending transfers that are due. Returns the
+    /// timestamps for the command's events.
+    fn begin(&mut self, time: u64) -> Timestamps {
+        let times = self.times(time);
         if self.books.accounts.is_elsewhere() {
             self.books.accounts.begin_command();
             self.books.fetch_due(times.first);
@@ -260,16 +264,7 @@ impl Ledger {
                 batch::run(&mut creation, events, times, reply);
                 self.took(times, events.len());
             }
-            Write::CreateTransfers(events) => {
-                let times = self.begin(time);
-                let held = self.books.held_places(events);
-                let (books, digest, undo_log) =
-                    (&mut self.books, &mut self.digest, &mut self.undo_log);
-                let mut creation = TransferCreation::new(books, digest, undo_log, events);
-                creation.hold(&held);
-                widest!(batch::run(&mut creation, events, times, reply));
-                self.took(times, events.len());
-            }
+            Write::CreateTransfers(events) => self.create_transfers(events, time, reply),
             Write::SetCreditLimits(events) => {
                 let times = self.begin(time);
                 for (place, event) in events.iter().enumerate() {
@@ -311,6 +306,21 @@ impl Ledger {
         }
         self.books.index();
         self.digest.answered(&reply[start..]);
+    }
+
+    fn create_transfers(&mut self, events: &[Transfer], time: u64, reply: &mut Vec<u8>) {
+        let mut times = self.times(time);
+        // A session has already found that its request need not wait, so expiries that could change
+        // that are left to the next command.
+        if !self.books.expiries_could_hold(events, times.first) {
+            times = self.begin(time);
+        }
+        let held = self.books.held_places(events);
+        let (books, digest, undo_log) = (&mut self.books, &mut self.digest, &mut self.undo_log);
+        let mut creation = TransferCreation::new(books, digest, undo_log, events);
+        creation.hold(&held);
+        widest!(batch::run(&mut creation, events, times, reply));
+        self.took(times, events.len());
     }
 
     /// Advances the ledger's clock after `events` events have each used one of `times`.

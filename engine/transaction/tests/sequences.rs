@@ -2,6 +2,7 @@
 
 mod cluster;
 mod concurrent;
+mod escrow;
 mod events;
 
 use ledger::account::{Account, AccountFlags};

@@ -105,6 +105,8 @@ pub(crate) struct Escrow<'a> {
     is_chain: bool,
     /// True once an event may have moved an amount of [`LARGE`] or more.
     has_large: bool,
+    /// True if pending transfers may expire before the events are executed.
+    follows_expiries: bool,
     bounds: IdMap<Bounds>,
 }
 
@@ -115,6 +117,7 @@ impl<'a> Escrow<'a> {
             books,
             is_chain: false,
             has_large: false,
+            follows_expiries: false,
             bounds: IdMap::with_hasher(books.hasher),
         }
     }
@@ -172,19 +175,25 @@ impl<'a> Escrow<'a> {
             return true;
         };
         let bounds = self.bounds.entry(side.account);
-        let bounds = bounds.or_insert_with(|| Bounds::of(books, account, claim));
+        let bounds =
+            bounds.or_insert_with(|| Bounds::of(books, account, claim, self.follows_expiries));
         bounds.total = bounds.total.saturating_add(amount);
         if bounds.total >= TOTAL_MAX {
             return true;
         }
         let (amount, certain) = (amount as i128, i128::from(self.is_chain) * amount as i128);
+        let is_pending = side.flags.has(TransferFlags::PENDING);
+        // A balancing transfer may move less than its amount.
+        let may_fit = amount <= bounds.high || side.flags.has(TransferFlags::BALANCING);
         let (to_low, to_high) = match side.effect(account) {
             Effect::None => (0, 0),
             Effect::Gives => (certain, amount),
             Effect::MayGive => (0, amount),
+            // A later event of the same chain may void the pending transfer.
+            Effect::Takes if amount <= bounds.low && is_pending => (-amount, 0),
             Effect::Takes if amount <= bounds.low => (-amount, -certain),
             Effect::Takes if is_planted(Mutant::RefusedForAnIntent) => (0, 0),
-            Effect::Takes => return amount <= bounds.high && (claim.taken, claim.given) != (0, 0),
+            Effect::Takes => return may_fit && (claim.taken, claim.given) != (0, 0),
         };
         (bounds.low, bounds.high) = (bounds.low + to_low, bounds.high + to_high);
         false
@@ -197,7 +206,7 @@ fn total(account: &AccountState) -> u128 {
 }
 
 impl Bounds {
-    fn of(books: &Books, account: &AccountState, claim: &Claim) -> Self {
+    fn of(books: &Books, account: &AccountState, claim: &Claim, follows_expiries: bool) -> Self {
         let (posted, used) = match limits_debits(account) {
             Some(true) => (
                 account.credits_posted,
@@ -216,9 +225,14 @@ impl Bounds {
             true => 0,
             false => signed(claim.taken),
         };
+        let released = match limits_debits(account) {
+            _ if !follows_expiries => 0,
+            Some(true) => account.debits_pending,
+            _ => account.credits_pending,
+        };
         Self {
             low: available - taken,
-            high: available + signed(claim.given),
+            high: available + signed(claim.given) + signed(released),
             total: total(account),
         }
     }
@@ -262,6 +276,18 @@ impl Books {
         let mut escrow = Escrow::of_batch(self);
         let places = 0..events.len();
         places.filter(|at| escrow.holds(&events[*at])).collect()
+    }
+
+    /// Returns whether the expiries that are due at `now` could make one of these events wait.
+    pub(crate) fn expiries_could_hold(&self, events: &[Transfer], now: u64) -> bool {
+        if self.transactions.intents.is_empty() || self.next_expiry().is_none_or(|at| at > now) {
+            return false;
+        }
+        let mut escrow = Escrow {
+            follows_expiries: true,
+            ..Escrow::of_batch(self)
+        };
+        events.iter().any(|event| escrow.holds(event))
     }
 
     /// Returns the claims of validated transfers. They depend only on what an intent keeps

@@ -34,7 +34,8 @@ pub fn query_cost(operation: u8, body: &[u8]) -> QueryCost {
     let results = match (&read, row.body) {
         (Read::GetOpenTransactions(filter), _) => filter.limit.get() as usize,
         (Read::GetTransactionStates(asked), _) => asked.len(),
-        (Read::LookupPayments(numbers), _) => numbers.len(),
+        (Read::LookupPayments(ids) | Read::LookupPaymentTransfers(ids), _) => ids.len(),
+        (Read::FindUsedIds(ids), _) => ids.len(),
         (Read::GetPartnerPayments(()), _) | (_, Body::Framed) => usize::MAX,
         (_, Body::Elements { bytes, .. }) => (body.len() / bytes).max(1),
         (_, Body::Filter { selection, .. }) => selection(body).map_or(0, |one| one.limit as usize),
