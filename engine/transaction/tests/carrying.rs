@@ -8,7 +8,8 @@ use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transaction::number;
 use ledger::transfer::Transfer;
 use transaction::carrier::{Across, Carrier, Chain};
-use transaction::{Ask, address, numbers};
+use transaction::sequence::Sequence;
+use transaction::{Ask, Garbled, address, numbers};
 
 use crate::judges::{check_told, judge};
 use crate::world::World;
@@ -18,13 +19,57 @@ const SECOND: u64 = 1_000_000_000;
 /// A chain's events, each with its group.
 type Events = Vec<(u64, Transfer)>;
 
+/// The coordinator that the world's level calls for.
+enum Coordinator {
+    Reservations(Carrier),
+    Intents(Sequence),
+}
+
+impl Coordinator {
+    fn new(chain: Chain, world: &World) -> Self {
+        if !world.has_intents() {
+            return Self::Reservations(Carrier::new(vec![chain], 0));
+        }
+        let own = chain.across.and_then(|across| across.decider);
+        let others = world.deciders().into_iter().filter(|_| own.is_some());
+        let deciders = Vec::from_iter(own.into_iter().chain(others));
+        Self::Intents(Sequence::new(vec![chain.into()], 0, &deciders))
+    }
+
+    /// Returns the requests of the next round, and the notifications that are due.
+    fn next_round(&mut self) -> (Vec<Ask>, Vec<Ask>) {
+        match self {
+            Self::Reservations(carrier) => match carrier.asks() {
+                asks if asks.is_empty() => (asks, carrier.news()),
+                asks => (asks, Vec::new()),
+            },
+            Self::Intents(sequence) => (sequence.asks(), sequence.take_news()),
+        }
+    }
+
+    /// Processes a round's answers, and returns the nanoseconds to wait.
+    fn answered(&mut self, answers: &[Vec<u8>]) -> Result<u64, Garbled> {
+        match self {
+            Self::Reservations(one) => one.answered(answers).map(|()| one.pause_ns()),
+            Self::Intents(one) => one.answered(answers).map(|()| one.pause_ns()),
+        }
+    }
+
+    fn results(&self) -> Vec<Vec<CreateResult>> {
+        match self {
+            Self::Reservations(carrier) => carrier.results(),
+            Self::Intents(sequence) => sequence.results(),
+        }
+    }
+}
+
 /// A simulated process that coordinates one chain.
 struct Carrying {
     /// The coordinator's region, or 0 in a world without regions.
     home: u32,
     chain: usize,
     number: u128,
-    carrier: Carrier,
+    carrier: Coordinator,
     asks: Vec<Ask>,
     answers: Vec<Option<Vec<u8>>>,
 }
@@ -106,7 +151,7 @@ impl Carriers {
             let events = &self.chains[self.next];
             let home = address::cluster(events[0].0);
             let (cluster, request) = (home.max(7 * u32::from(home == 0)).into(), self.next as u32);
-            let number = match world.has_retries() {
+            let number = match world.has_intents() {
                 true => numbers::first(
                     cluster,
                     session.into(),
@@ -124,13 +169,8 @@ impl Carriers {
                     events,
                     across,
                 };
-                let mut carrier = Carrier::new(vec![chain], 0);
-                if world.has_retries() {
-                    let own = across.and_then(|across| across.decider);
-                    let others = world.deciders().into_iter().filter(|_| own.is_some());
-                    carrier = carrier.with_retries(&Vec::from_iter(own.into_iter().chain(others)));
-                }
-                let asks = carrier.asks();
+                let mut carrier = Coordinator::new(chain, world);
+                let (asks, _) = carrier.next_round();
                 self.all.push(Carrying {
                     home,
                     chain: self.next,
@@ -202,16 +242,13 @@ impl Carriers {
             return Ok(());
         }
         let answers: Vec<Vec<u8>> = carrying.answers.drain(..).flatten().collect();
-        let heard = carrying.carrier.answered(&answers);
-        heard.map_err(|_| "a garbled answer")?;
-        if carrying.carrier.has_to_wait() {
+        let pause_ns = carrying.carrier.answered(&answers);
+        if pause_ns.map_err(|_| "a garbled answer")? > 0 {
             world.now += SECOND / 10;
         }
-        carrying.asks = carrying.carrier.asks();
-        carrying.answers = vec![None; carrying.asks.len()];
-        let (home, mut news) = (carrying.home, carrying.carrier.take_early_news());
+        let (home, (asks, news)) = (carrying.home, carrying.carrier.next_round());
+        (carrying.answers, carrying.asks) = (vec![None; asks.len()], asks);
         let done = carrying.asks.is_empty().then(|| self.all.swap_remove(at));
-        news.extend(done.iter().flat_map(|done| done.carrier.news()));
         for news in news {
             match world.below(3) {
                 0 => {}
@@ -228,8 +265,8 @@ impl Carriers {
         let told = self.told.entry(done.number);
         let (chain, told) = told.or_insert((done.chain, results.clone()));
         // Coordinators may blame different events, depending on which regions responded and which
-        // groups held the ids. With regions or retries, only success and failure are compared.
-        let is_across = world.map.is_some() || world.has_retries();
+        // groups held the ids. With regions or intents, only success and failure are compared.
+        let is_across = world.map.is_some() || world.has_intents();
         let created = CreateTransferStatus::Created.number();
         let statuses = |results: &[CreateResult]| -> Vec<u32> {
             let statuses = results.iter().map(|result| result.status.get());

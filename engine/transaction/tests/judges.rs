@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transfer::{Transfer, TransferFlags};
+use raft::state_machine::StateMachine;
 use transaction::address;
 
 use crate::world::{ACCOUNTS, World};
@@ -17,16 +18,22 @@ impl World {
                 && stored.user_data_128 == event.user_data_128
                 && stored.debit_account_id == event.debit_account_id
                 && stored.credit_account_id == event.credit_account_id
-                && stored.flags().has(TransferFlags::POST_PENDING_TRANSFER)
+                && match self.has_intents() {
+                    true => stored.flags == event.flags,
+                    false => stored.flags().has(TransferFlags::POST_PENDING_TRANSFER),
+                }
         })
     }
 
-    /// Checks that no reservation is left, that no account is overdrawn, and that debits equal
+    /// Checks that no transaction is open, that no account is overdrawn, and that debits equal
     /// credits.
     pub(crate) fn check_books(&self) -> Result<(), String> {
         let keepers = self.sites.iter().zip(&self.groups);
         for (site, ledger) in keepers.filter(|(site, _)| !site.decides()) {
             let group = site.address;
+            if ledger.is_unfinished() {
+                return Err(format!("group {group} has an open transaction"));
+            }
             let (mut debits, mut credits) = (0, 0);
             for id in 1..=ACCOUNTS {
                 let account = ledger.account(id).expect("it was created");

@@ -4,6 +4,7 @@ mod carrying;
 mod guessing;
 mod judges;
 mod maps;
+mod model;
 mod nonsense;
 mod order;
 mod peering;
@@ -46,8 +47,8 @@ fn every_chain_over_regions_happens_as_a_whole_or_not_at_all() {
 
 #[test]
 fn chains_that_take_several_attempts_are_whole_and_answered_alike_by_all_their_coordinators() {
-    every_chain_is_whole_or_absent(|seed| World::found(seed).with_retries());
-    every_chain_is_whole_or_absent(|seed| World::of_regions(seed).with_retries());
+    every_chain_is_whole_or_absent(|seed| World::found(seed).with_intents());
+    every_chain_is_whole_or_absent(|seed| World::of_regions(seed).with_intents());
 }
 
 /// Runs seeds until a check fails.
@@ -97,7 +98,7 @@ fn planted_faults_are_caught() {
         assert!(caught.is_some(), "{fault:?} is not noticed");
     }
     books::plant(Some(B::WithdrawsAfterDelegation));
-    let withdrawn = caught(|seed| World::of_regions(seed).with_retries());
+    let withdrawn = caught(|seed| World::of_regions(seed).with_intents());
     assert!(
         withdrawn.is_some(),
         "WithdrawsAfterDelegation is not noticed"

@@ -6,10 +6,10 @@ use ledger::transaction::{Reserve, State};
 use ledger::transfer::{Transfer, TransferFlags};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
-use transaction::carrier::Carrier;
 use transaction::mutants::{Mutant, plant};
 use transaction::reconcile::{Obstacle, Options, Outcome, Reconciler, Report, Step};
 use transaction::regions::Regions;
+use transaction::sequence::Sequence;
 use transaction::{Ask, address};
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -28,7 +28,7 @@ struct Traffic {
     dice: ChaCha8Rng,
     bank: Bank,
     payments: Vec<(u128, Payment)>,
-    in_flight: Vec<(usize, Carrier)>,
+    in_flight: Vec<(usize, Sequence)>,
 }
 
 impl Traffic {
@@ -469,7 +469,7 @@ fn a_survivor_of_the_old_cluster_can_neither_pay_nor_decide_and_the_successor_pa
                     false => bank.ask_from(0, ask),
                 };
                 let answers = Vec::from_iter(carrier.asks().iter().map(&mut answer));
-                carrier.news().iter().for_each(|ask| drop(answer(ask)));
+                carrier.take_news().iter().for_each(|ask| drop(answer(ask)));
                 if answers.is_empty() {
                     break;
                 }

@@ -13,11 +13,12 @@ use ledger::transfer::{Transfer, TransferFlags};
 use raft::ids::Index;
 use raft::state_machine::{Command, StateMachine};
 use transaction::border::{Border, passed, reply};
-use transaction::carrier::{Across, Carrier, Chain};
+use transaction::carrier::{Across, Chain};
 use transaction::history_check::HistoryCheck;
 use transaction::reconcile::{Interrupted, Options, Reconciler, Report};
 use transaction::regions::Regions;
 use transaction::resolver::{Home, Resolver};
+use transaction::sequence::Sequence;
 use transaction::{Ask, address, decisions, numbers};
 use zerocopy::{FromBytes, Immutable, IntoBytes};
 
@@ -261,7 +262,7 @@ impl Bank {
     }
 
     /// Returns the transaction number and the coordinator of a client's payment.
-    pub(crate) fn coordinator(&self, client: u128, payment: &Payment) -> (u128, Carrier) {
+    pub(crate) fn coordinator(&self, client: u128, payment: &Payment) -> (u128, Sequence) {
         let home = self.map.all[payment[0].0.0].cluster;
         let number = numbers::first(home, client, 1, 0, payment.iter().map(|one| &one.1));
         let decider = (self.clusters.len() > DECIDER).then(|| self.address((DECIDER, 0)));
@@ -278,16 +279,16 @@ impl Bank {
         };
         (
             number,
-            Carrier::new(vec![chain], 0).with_retries(decider.as_slice()),
+            Sequence::new(vec![chain.into()], 0, decider.as_slice()),
         )
     }
 
     /// Runs one round of a coordinator, or sends its news if it has ended. Returns true after the news.
-    pub(crate) fn advance(&mut self, home: usize, carrier: &mut Carrier) -> bool {
+    pub(crate) fn advance(&mut self, home: usize, carrier: &mut Sequence) -> bool {
         let asks = carrier.asks();
         if asks.is_empty() {
             carrier
-                .news()
+                .take_news()
                 .iter()
                 .for_each(|ask| drop(self.ask_from(home, ask)));
             return true;

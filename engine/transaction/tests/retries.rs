@@ -9,6 +9,7 @@ use ledger::transfer::{Transfer, TransferFlags};
 use raft::state_machine::StateMachine;
 use transaction::carrier::{Across, Carrier, Chain};
 use transaction::history_check::HistoryCheck;
+use transaction::sequence::Sequence;
 use transaction::{Ask, address, numbers};
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -23,7 +24,7 @@ const CREATED: [S; 2] = [S::Created, S::Created];
 fn regions(deciders: usize) -> World {
     let mut worlds = (0..).map(World::of_regions);
     let world = worlds.find(|world| world.deciders().len() == deciders);
-    world.expect("some seed draws it").with_retries()
+    world.expect("some seed draws it").with_intents()
 }
 
 /// Returns a chain that pays 5 to account 2 in each of two groups, with the transfer ids `id` and
@@ -55,16 +56,20 @@ fn chain(world: &World, number: u128, events: &[(u64, Transfer)]) -> Chain {
     }
 }
 
-fn coordinator(world: &World, client: u128, events: &[(u64, Transfer)]) -> Carrier {
+fn coordinator(world: &World, client: u128, events: &[(u64, Transfer)]) -> Sequence {
     let number = numbers::first(1, client, 1, 0, events.iter().map(|one| &one.1));
-    Carrier::new(vec![chain(world, number, events)], 0).with_retries(&world.deciders())
+    Sequence::new(
+        vec![chain(world, number, events).into()],
+        0,
+        &world.deciders(),
+    )
 }
 
 /// Runs the coordinator for up to `rounds` rounds, during which the group `silent` does not
 /// respond. Returns the statuses if the chain has ended.
 fn run(
     world: &mut World,
-    carrier: &mut Carrier,
+    carrier: &mut Sequence,
     rounds: usize,
     silent: Option<u64>,
 ) -> Option<Vec<S>> {
@@ -73,17 +78,13 @@ fn run(
         false => world.ask_from(1, ask),
     };
     for _ in 0..rounds {
+        carrier.take_news().iter().for_each(|news| drop(ask(news)));
         let asks = carrier.asks();
         if asks.is_empty() {
-            carrier.news().iter().for_each(|news| drop(ask(news)));
             return Some(statuses(&carrier.results()[0]));
         }
         let answers: Vec<Vec<u8>> = asks.iter().map(&mut ask).collect();
         carrier.answered(&answers).expect("they fit");
-        carrier
-            .take_early_news()
-            .iter()
-            .for_each(|news| drop(ask(news)));
     }
     None
 }
@@ -114,10 +115,10 @@ fn put_back(world: &mut World, group: u64) {
 
 #[test]
 fn two_requests_that_each_hold_one_group_end_as_created_and_exists() {
-    let mut world = World::found(0).with_retries();
+    let mut world = World::found(0).with_intents();
     let events = payment(&world, [0, 1], 50);
     let mut both = [1, 2].map(|client| coordinator(&world, client, &events));
-    let asks = both.each_mut().map(Carrier::asks);
+    let asks = both.each_mut().map(Sequence::asks);
     let mut answers = [[vec![], vec![]], [vec![], vec![]]];
     for (request, group) in [(0, 0), (1, 1), (0, 1), (1, 0)] {
         answers[request][group] = world.ask(&asks[request][group]);
@@ -186,10 +187,16 @@ fn a_record_answers_only_for_the_events_that_it_was_made_for() {
     let mut pay_under_one_number = |id| {
         let events = payment(&world, [PAYER, PAYEE], id);
         let mut carrier = Carrier::new(vec![chain(&world, number(1, 1, 1, 0), &events)], 0);
-        let statuses = run(&mut world, &mut carrier, 20, None);
+        while let asks @ [_, ..] = &carrier.asks()[..] {
+            let answers = Vec::from_iter(asks.iter().map(|ask| world.ask_from(1, ask)));
+            carrier.answered(&answers).expect("they fit");
+        }
+        for news in carrier.news() {
+            world.ask_from(1, &news);
+        }
         let happened: Vec<bool> = events.iter().map(|event| has(&world, event)).collect();
         put_back(&mut world, PAYER);
-        (statuses.expect("it ends"), happened)
+        (statuses(&carrier.results()[0]), happened)
     };
     assert_eq!(pay_under_one_number(50), (CREATED.into(), vec![true; 2]));
     let refused = vec![S::LinkedEventFailed, S::IdAlreadyFailed];
@@ -203,8 +210,8 @@ fn a_chain_whose_number_is_taken_goes_on_under_the_next() {
         let taken = numbers::first(1, 1, 1, 0, [].iter());
         for id in [50, 60] {
             let events = payment(&world, [PAYER, PAYEE], id);
-            let carrier = Carrier::new(vec![chain(&world, taken, &events)], 0);
-            let mut carrier = carrier.with_retries(&world.deciders());
+            let members = vec![chain(&world, taken, &events).into()];
+            let mut carrier = Sequence::new(members, 0, &world.deciders());
             assert_eq!(
                 run(&mut world, &mut carrier, 30, None),
                 Some(CREATED.into())
@@ -231,8 +238,8 @@ fn a_payee_follows_the_gate_when_the_decider_has_lost_its_decision() {
 }
 
 #[test]
-fn closing_waits_for_a_reservation_on_the_account() {
-    let mut world = World::found(0).with_retries();
+fn closing_waits_for_an_intent_on_the_account() {
+    let mut world = World::found(0).with_intents();
     let events = payment(&world, [0, 1], 50);
     let mut carrier = coordinator(&world, 1, &events);
     let closing = Transfer {

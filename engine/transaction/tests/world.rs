@@ -59,15 +59,15 @@ impl World {
         self.dice.next_u64() % bound
     }
 
-    /// Raises all groups to the level at which chains take several attempts.
-    pub(crate) fn with_retries(mut self) -> Self {
+    /// Raises all groups to the level at which chains have intents and take several attempts.
+    pub(crate) fn with_intents(mut self) -> Self {
         self.groups
             .iter_mut()
             .for_each(|group| group.raise(SAFE_RETRIES_LEVEL));
         self
     }
 
-    pub(crate) fn has_retries(&self) -> bool {
+    pub(crate) fn has_intents(&self) -> bool {
         self.groups[0].level() >= SAFE_RETRIES_LEVEL
     }
 

@@ -1,0 +1,426 @@
+//! The states and transitions of the model, which has one attempt at one payment between regions.
+
+use super::Fault;
+
+/// The groups. The first two are in the client's region, and the last two are decision clusters.
+pub(super) const GATE: u8 = 0;
+pub(super) const LOCAL: u8 = 1;
+pub(super) const PAYEE: u8 = 2;
+pub(super) const DECIDERS: [u8; 2] = [3, 4];
+const PARTS: [u8; 3] = [GATE, LOCAL, PAYEE];
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum State {
+    #[default]
+    Unknown,
+    Open,
+    Posted,
+    Void,
+}
+
+/// A group's record of the transaction, which is also its answer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Record {
+    pub(super) state: State,
+    decider: Option<u8>,
+    objects: bool,
+    is_undelegated: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Request {
+    Reserve(u8),
+    Post,
+    Void,
+    Delegate,
+    Withdraw,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Step {
+    Reserve,
+    ReserveAbroad,
+    Gate,
+    Decide,
+    Follow,
+    Done,
+    Crashed,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Coordinator {
+    step: Step,
+    decider: u8,
+    is_broken: bool,
+    /// The groups that have answered in this step, one bit for each.
+    heard: u8,
+    /// The gate's answer to the request to reserve.
+    at_gate: Record,
+    /// The decider that the other local group has recorded.
+    at_local: Option<u8>,
+    /// The groups whose requests to reserve may still arrive, because nobody waited for them.
+    late: u8,
+}
+
+/// The settings of one search.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Scenario {
+    /// The decider that each coordinator's map names.
+    pub(super) maps: &'static [u8],
+    /// The groups of a cluster that may be restored once, and whether it gets a successor.
+    pub(super) restored: &'static [u8],
+    pub(super) has_successor: bool,
+    pub(super) fault: Option<Fault>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct System {
+    pub(super) groups: [Record; 5],
+    coordinators: [Coordinator; 2],
+    pub(super) is_restored: bool,
+    /// True if the restore left a post and every part, so that the payment can still be whole.
+    can_be_whole: bool,
+    /// The number of parts that a finished reconciliation has found posted.
+    pub(super) reconciled: Option<u8>,
+}
+
+impl Coordinator {
+    fn requests(&self, scenario: &Scenario) -> Vec<(u8, Request)> {
+        let outcome = if self.is_broken {
+            Request::Void
+        } else {
+            Request::Post
+        };
+        let mut all = match self.step {
+            Step::Reserve => vec![GATE, LOCAL],
+            Step::ReserveAbroad if self.decider == GATE => vec![PAYEE],
+            Step::ReserveAbroad => vec![PAYEE, self.decider],
+            Step::Gate if self.is_broken => return vec![(GATE, Request::Withdraw)],
+            Step::Gate => return vec![(GATE, Request::Delegate)],
+            Step::Decide => vec![self.decider],
+            Step::Follow => vec![GATE, LOCAL],
+            // These are the notifications, for whose answers nobody waits.
+            Step::Done => vec![PAYEE],
+            Step::Crashed => Vec::new(),
+        };
+        if self.step == Step::Decide && scenario.fault == Some(Fault::PostsUndecided) {
+            all.push(LOCAL);
+        }
+        all.retain(|group| self.heard >> group & 1 == 0);
+        let is_reserving = self.step < Step::Gate;
+        let request = if is_reserving {
+            Request::Reserve(self.decider)
+        } else {
+            outcome
+        };
+        all.into_iter().map(|group| (group, request)).collect()
+    }
+
+    fn enter(&mut self, step: Step) {
+        (self.step, self.heard, self.at_local) = (step, 0, None);
+        if step >= Step::Gate {
+            self.at_gate = Record::default();
+        }
+    }
+
+    /// Adopts the decider that a group has recorded.
+    fn agree(&mut self, recorded: Option<u8>, scenario: &Scenario) {
+        if scenario.fault != Some(Fault::DeciderForgotten) {
+            self.decider = recorded.unwrap_or(self.decider);
+        }
+    }
+
+    fn answered(&mut self, group: u8, answer: Record, scenario: &Scenario) {
+        let recorded = answer.decider.filter(|_| answer.state == State::Open);
+        match (self.step, answer.state) {
+            (Step::Reserve | Step::ReserveAbroad, _) => {
+                self.heard |= 1 << group;
+                self.is_broken |= answer.objects || answer.state == State::Void;
+                match group {
+                    GATE => self.at_gate = answer,
+                    LOCAL => self.at_local = recorded,
+                    _ => self.is_broken |= recorded.is_some_and(|one| one != self.decider),
+                }
+                if self.requests(scenario).is_empty() {
+                    self.end_reserving(scenario);
+                }
+            }
+            (Step::Gate, State::Open) => {
+                self.agree(recorded, scenario);
+                self.enter(Step::Decide);
+            }
+            (Step::Gate | Step::Decide, State::Unknown) => self.is_broken = true,
+            (Step::Gate | Step::Decide, State::Posted | State::Void) => {
+                self.is_broken = answer.state == State::Void;
+                self.enter(Step::Follow);
+            }
+            (Step::Follow, _) if group <= LOCAL => {
+                self.heard |= 1 << group;
+                if self.heard == 0b11 || scenario.fault == Some(Fault::FollowForgotten) {
+                    self.enter(Step::Done);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn end_reserving(&mut self, scenario: &Scenario) {
+        let gate = self.at_gate;
+        self.agree(gate.decider.or(self.at_local), scenario);
+        let differs = self.at_local.is_some_and(|one| one != self.decider);
+        self.is_broken |= differs && scenario.fault != Some(Fault::DeciderForgotten);
+        let step = match gate.state {
+            State::Posted | State::Void => Step::Follow,
+            State::Open if self.step == Step::Reserve && !self.is_broken => Step::ReserveAbroad,
+            State::Open if self.decider == GATE => Step::Decide,
+            State::Open | State::Unknown => Step::Gate,
+        };
+        self.is_broken &= gate.state != State::Posted;
+        self.enter(step);
+    }
+
+    /// Aborts the attempt, because a group is busy, silent, or refuses by its own map.
+    fn give_up(&mut self, scenario: &Scenario) {
+        self.is_broken |= scenario.fault != Some(Fault::SilenceIsConsent);
+        if self.step < Step::Gate {
+            for (group, _) in self.requests(scenario) {
+                self.late |= 1 << group;
+            }
+            self.end_reserving(scenario);
+        }
+    }
+}
+
+impl System {
+    pub(super) fn new(scenario: &Scenario) -> Self {
+        let coordinator = |at: usize| Coordinator {
+            step: scenario
+                .maps
+                .get(at)
+                .map_or(Step::Crashed, |_| Step::Reserve),
+            decider: scenario.maps.get(at).copied().unwrap_or(GATE),
+            is_broken: false,
+            heard: 0,
+            at_gate: Record::default(),
+            at_local: None,
+            late: 0,
+        };
+        Self {
+            groups: [Record::default(); 5],
+            coordinators: [0, 1].map(coordinator),
+            is_restored: false,
+            can_be_whole: false,
+            reconciled: None,
+        }
+    }
+
+    fn at(&self, group: u8) -> Record {
+        self.groups[usize::from(group)]
+    }
+
+    /// Returns the number of groups with transfers that are in this state.
+    fn parts(&self, state: State) -> u8 {
+        PARTS
+            .iter()
+            .filter(|one| self.at(**one).state == state)
+            .count() as u8
+    }
+
+    /// Returns whether each finished coordinator has told its client that the payment is made.
+    pub(super) fn told(&self) -> impl Iterator<Item = bool> {
+        let done = self
+            .coordinators
+            .iter()
+            .filter(|one| one.step == Step::Done);
+        done.map(|one| !one.is_broken)
+    }
+
+    /// Executes a request in a group, and returns the new system and the group's answer.
+    fn execute(mut self, group: u8, request: Request, scenario: &Scenario) -> (Self, Record) {
+        let mut record = self.at(group);
+        let is_withdrawn = record.is_undelegated
+            || scenario.fault == Some(Fault::WithdrawsAfterDelegation)
+                && record.decider != Some(GATE);
+        let was = record.state;
+        record.state = match (was, request) {
+            (State::Unknown, Request::Reserve(decider)) => {
+                record.decider = Some(decider);
+                record.is_undelegated = group == GATE && decider != GATE;
+                State::Open
+            }
+            (State::Unknown, Request::Void | Request::Withdraw) => State::Void,
+            (State::Open, Request::Post) if !record.objects => State::Posted,
+            (State::Open, Request::Post | Request::Void) => State::Void,
+            (State::Open, Request::Withdraw) if is_withdrawn => State::Void,
+            _ => was,
+        };
+        record.is_undelegated &= matches!(request, Request::Reserve(_));
+        // Only a restore can make the details of an ended transaction matter again.
+        if record.state > State::Open && (self.is_restored || !scenario.restored.contains(&group)) {
+            (record.decider, record.objects) = (None, false);
+        }
+        let is_forgotten = was == State::Unknown && record.state == State::Void;
+        if !(is_forgotten && scenario.fault == Some(Fault::NoFence)) {
+            self.groups[usize::from(group)] = record;
+        }
+        (self, record)
+    }
+
+    fn is_succeeded(&self, group: u8, scenario: &Scenario) -> bool {
+        self.is_restored && scenario.has_successor && scenario.restored.contains(&group)
+    }
+
+    /// Returns the states after any request is delivered, with or without its answer.
+    pub(super) fn coordinate(&self, scenario: &Scenario, next: &mut Vec<Self>) {
+        for (at, coordinator) in self.coordinators.iter().enumerate() {
+            let late = (0..5).filter(|group| coordinator.late >> group & 1 == 1);
+            for group in late.filter(|group| !self.is_succeeded(*group, scenario)) {
+                next.push(
+                    self.execute(group, Request::Reserve(scenario.maps[at]), scenario)
+                        .0,
+                );
+            }
+            for (group, request) in coordinator.requests(scenario) {
+                if self.is_succeeded(group, scenario) {
+                    continue;
+                }
+                let (mut system, answer) = self.execute(group, request, scenario);
+                next.push(system);
+                if group == PAYEE
+                    && self.at(group).state == State::Unknown
+                    && answer.state == State::Open
+                {
+                    let mut objecting = system;
+                    objecting.groups[usize::from(group)].objects = true;
+                    next.push(objecting);
+                }
+                system.coordinators[at].answered(group, answer, scenario);
+                next.push(system);
+            }
+            if coordinator.step < Step::Gate {
+                let mut system = *self;
+                system.coordinators[at].give_up(scenario);
+                next.push(system);
+            }
+        }
+    }
+
+    /// Returns the states after a resolver has asked a decider or the gate.
+    pub(super) fn resolve(&self, scenario: &Scenario, next: &mut Vec<Self>) {
+        for group in (0..5).filter(|group| self.at(*group).state == State::Open) {
+            let decider = match scenario.fault {
+                Some(Fault::VoidsAlone) => group,
+                _ => self.at(group).decider.expect("an intent has one"),
+            };
+            let is_in_doubt = self.is_succeeded(decider, scenario)
+                && scenario.fault != Some(Fault::SuccessorDecides);
+            // Peering ports let only the client's region void, and not its successor.
+            let is_own = decider == group || decider == GATE && group == LOCAL;
+            let may_void = is_own || group <= LOCAL && !self.is_succeeded(GATE, scenario);
+            let (asked, mut decided) = match may_void && !is_in_doubt {
+                true => self.execute(decider, Request::Void, scenario),
+                false => (*self, self.at(decider)),
+            };
+            let is_final = decider == GATE || scenario.fault == Some(Fault::UnknownIsAnEnd);
+            if decided.state == State::Unknown && is_final && !is_in_doubt {
+                decided.state = State::Void;
+            }
+            next.push(asked);
+            for (system, answer) in [(asked, decided), (*self, self.at(GATE))] {
+                match answer.state {
+                    State::Posted => next.push(system.execute(group, Request::Post, scenario).0),
+                    State::Void => next.push(system.execute(group, Request::Void, scenario).0),
+                    State::Unknown | State::Open => {}
+                }
+            }
+            if group == GATE && !self.is_succeeded(GATE, scenario) {
+                next.push(self.execute(GATE, Request::Withdraw, scenario).0);
+            }
+        }
+    }
+
+    /// Returns the states after a restore, which takes each group back to any earlier state.
+    pub(super) fn restore(&self, scenario: &Scenario, next: &mut Vec<Self>) {
+        if self.is_restored || scenario.restored.is_empty() {
+            return;
+        }
+        for choices in 0..3_u8.pow(scenario.restored.len() as u32) {
+            let mut system = Self {
+                is_restored: true,
+                ..*self
+            };
+            for (at, group) in (0..).zip(scenario.restored) {
+                let record = &mut system.groups[usize::from(*group)];
+                match (choices / 3_u8.pow(at) % 3, record.decider) {
+                    (0, _) => *record = Record::default(),
+                    (1, Some(decider)) => {
+                        record.state = State::Open;
+                        record.is_undelegated = *group == GATE && decider != GATE;
+                    }
+                    _ => {}
+                }
+            }
+            if scenario.restored.contains(&GATE) {
+                system.coordinators = Self::new(&Scenario {
+                    maps: &[],
+                    ..*scenario
+                })
+                .coordinators;
+            }
+            system.can_be_whole = scenario.has_successor
+                && system.groups.iter().any(|one| one.state == State::Posted)
+                && system.parts(State::Open) + system.parts(State::Posted) == 3;
+            next.push(system);
+        }
+    }
+
+    /// Returns the states after a reconciliation has read all groups and made one write, or ended.
+    pub(super) fn reconcile(&self, scenario: &Scenario, next: &mut Vec<Self>) {
+        if !self.is_restored || self.reconciled.is_some() {
+            return;
+        }
+        let has_post = self.groups.iter().any(|one| one.state == State::Posted);
+        let with = |state| (0..5).filter(move |group| self.at(*group).state == state);
+        let write = |group| match self.at(group).decider {
+            _ if has_post => (group, Request::Post),
+            Some(decider) if self.at(decider).state != State::Void => (decider, Request::Void),
+            _ => (group, Request::Void),
+        };
+        let mut writes: Vec<(u8, Request)> = with(State::Open).map(write).collect();
+        let posted = self.parts(State::Posted);
+        if writes.is_empty() && posted > 0 {
+            let gaps = with(State::Unknown).filter(|group| PARTS.contains(group));
+            writes.extend(gaps.map(|group| (group, Request::Void)));
+        }
+        if writes.is_empty() {
+            next.push(Self {
+                reconciled: Some(posted),
+                ..*self
+            });
+        }
+        next.extend(
+            writes
+                .into_iter()
+                .map(|(group, request)| self.execute(group, request, scenario).0),
+        );
+    }
+
+    /// Returns the promise that this state breaks, if it breaks one.
+    pub(super) fn broken_promise(&self) -> Option<&'static str> {
+        let (posted, void) = (self.parts(State::Posted), self.parts(State::Void));
+        let is_split = posted > 0 && (void > 0 || self.parts(State::Unknown) > 0);
+        let is_home_posted = [GATE, LOCAL]
+            .iter()
+            .all(|one| self.at(*one).state == State::Posted);
+        let is_false = |is_made| if is_made { !is_home_posted } else { posted > 0 };
+        match self.reconciled {
+            _ if self.can_be_whole && void > 0 => Some("no post is given up needlessly"),
+            Some(found @ 1..) if found != posted => Some("a reconciled payment stays as it is"),
+            Some(0) if is_split => Some("every partial payment is found"),
+            _ if self.is_restored => None,
+            _ if is_split => Some("a payment is atomic"),
+            _ if self.told().any(is_false) => Some("answers are truthful"),
+            _ => None,
+        }
+    }
+}
