@@ -392,7 +392,13 @@ impl System {
             let gaps = with(State::Unknown).filter(|group| PARTS.contains(group));
             writes.extend(gaps.map(|group| (group, Request::Void)));
         }
-        if writes.is_empty() {
+        // A decider that is restored under its own number can lose a void. A coordinator that has
+        // stalled since then may still post, so the last reconciliation must come after it.
+        let may_post = |one: &Coordinator| {
+            one.step < Step::Follow && one.decider != GATE && scenario.restored == [one.decider]
+        };
+        let is_early = !scenario.has_successor && self.coordinators.iter().any(may_post);
+        if writes.is_empty() && !is_early {
             next.push(Self {
                 reconciled: Some(posted),
                 ..*self
