@@ -8,6 +8,9 @@ mod books;
 mod queries;
 
 use std::fmt;
+use std::fs::DirEntry;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -25,7 +28,7 @@ pub use crate::reads::queries::QueryReport;
 use crate::report::Summary;
 use crate::text::{duration, grouped};
 
-/// The time for which no node must have written a chapter before the measurement begins.
+/// The time for which no node must have worked on its files before the measurement begins.
 const QUIET: Duration = Duration::from_secs(1);
 /// The time that the nodes get to start, and later to write their chapters.
 const TIMEOUT: Duration = Duration::from_secs(600);
@@ -168,8 +171,9 @@ fn measure(
     })
 }
 
-/// Waits until the group has a leader, and the nodes have stopped applying entries and writing
-/// chapters. Returns the leader's index and its term.
+/// Waits until the group has a leader, and the nodes have stopped applying entries, writing chapters,
+/// merging indexes and deleting the log. Such work would slow only the first part of the run.
+/// Returns the leader's index and its term.
 fn settle(
     cluster: &mut Cluster,
     clock: Clock,
@@ -186,7 +190,7 @@ fn settle(
         let numbers = groups
             .iter()
             .map(|one| fields.map(|field| one[field].as_u64()));
-        let now = Some(numbers.collect::<Vec<_>>());
+        let now = Some((numbers.collect::<Vec<_>>(), bytes_below(nodes.folder())));
         if let Some(leader) = groups.iter().position(|one| one["role"] == "leader")
             && now == before
         {
@@ -200,6 +204,16 @@ fn settle(
         limit: TIMEOUT,
         missing: "a leader, and replicas that have written their chapters".to_owned(),
     })
+}
+
+/// Returns the disk space of a folder's files, in bytes. A file that vanishes meanwhile counts as 0.
+fn bytes_below(folder: &Path) -> u64 {
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let bytes = |entry: DirEntry| match entry.metadata() {
+        Ok(found) if found.is_dir() => bytes_below(&entry.path()),
+        found => found.map_or(0, |found| found.blocks() * 512),
+    };
+    entries.map(bytes).sum()
 }
 
 /// Fails if the user has stopped the benchmark.
