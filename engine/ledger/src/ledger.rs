@@ -26,6 +26,7 @@ use raft::state_machine::{
 use rows::widest;
 use zerocopy::{FromBytes, IntoBytes};
 
+use crate::chapter::sieve::Sifted;
 use crate::chapter::{Chapter, Footer, Name};
 use crate::execute::batch;
 use crate::execute::capacity::TableRows;
@@ -276,12 +277,16 @@ impl Ledger {
             }
             Write::Reserve(asked) => {
                 let seen = asked.iter().map(|(head, _)| head.after.get());
+                let sifted = self.books.sift_parts(&asked);
                 self.transact(seen, time, reply, |transacting, at| {
+                    transacting.sifted = sifted[at];
                     transacting.reserve(asked[at].0, asked[at].1)
                 });
             }
             Write::Resolve(asked) => {
                 let seen = asked.iter().map(|one| one.after.get());
+                let transfers = &self.books.transfers;
+                (asked.iter()).for_each(|one| transfers.prefetch_bucket(one.number.get()));
                 self.transact(seen, time, reply, |transacting, at| {
                     transacting.resolve(&asked[at])
                 });
@@ -349,6 +354,7 @@ impl Ledger {
             undo_log: &mut self.undo_log,
             at,
             is_queued: false,
+            sifted: Sifted::Maybe,
         };
         for (place, seen) in seen.enumerate() {
             let answer = match keeps_order && seen >= start {

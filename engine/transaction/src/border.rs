@@ -186,7 +186,7 @@ impl Border<'_> {
         let asked = Resolve {
             after: 0.into(),
             posts: posts.into(),
-            ..asked.with_flags(asked.flags() & Resolve::SPARES)
+            ..asked.with_flags(0)
         };
         asked.as_bytes().to_vec()
     }

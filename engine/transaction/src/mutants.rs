@@ -50,6 +50,10 @@ pub enum Mutant {
     ChainsOvertake,
     /// A deciding group posts at once, even before the earlier chains of the request.
     PostsOutOfOrder,
+    /// A coordinator lets resolvers void the intents of a long request.
+    IntentsNotRenewed,
+    /// Two regions that wait for each other begin their next attempts without a pause.
+    RegionsRestartTogether,
 }
 
 #[cfg(feature = "mutants")]

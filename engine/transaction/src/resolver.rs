@@ -318,7 +318,7 @@ fn follow(open: &OpenTransaction, end: &Answer, is_local: bool) -> Option<Resolv
             after: if is_local { end.timestamp } else { 0.into() },
             ..resolve(open, None).with_fingerprint(end.first_group.get())
         }),
-        State::Void => Some(resolve(open, Some(reason))),
+        State::Void => Some(resolve(open, Some(reason)).with_fingerprint(end.first_group.get())),
         // The decider's event index counts only its own events, so it is meaningless here. The
         // coordinator gets it from the decider.
         State::Refused => Some(resolve(open, Some((ELSEWHERE, reason.1)))),

@@ -451,7 +451,8 @@ impl Running {
     fn failure(&self) -> Option<Reason> {
         // An attempt that gives way has not heard all groups, so its first objection is unknown.
         let restart = self.broken.filter(|(_, status)| *status == RESTARTED);
-        let objections = self.parts.iter().filter_map(Part::objection);
+        let intents = self.parts.iter().filter(|_| self.order.is_some());
+        let objections = intents.filter_map(Part::objection);
         let objection = objections.chain(self.open_end()).min();
         let objection = objection.map(|found| {
             if self.is_trial() {

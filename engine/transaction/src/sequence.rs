@@ -18,9 +18,11 @@ use ledger::transaction::Context;
 use ledger::transfer::{Transfer, TransferFlags};
 
 use crate::carrier::Chain;
+use crate::mutants::{Mutant, is_planted};
+use crate::resolver::PATIENCE_NS;
 use crate::round::{Round, overflows, put};
 use crate::running::{Order, Running, Step};
-use crate::{Ask, Garbled, numbers};
+use crate::{Ask, Garbled, address, numbers};
 
 /// The smallest number of chains for which a trial saves more than it risks.
 const TRIAL_CHAINS_MIN: usize = 8;
@@ -29,9 +31,9 @@ const WINDOW_MIN: usize = 8;
 /// The number of rounds for which a chain waits for another request before the later chains release
 /// their intents. The other request usually needs no more to end.
 const STALLS_MAX: u32 = 2;
-/// The number of waits after which the chains beyond the window release their intents, which a
-/// resolver would otherwise take for abandoned.
-const WAITS_MAX: u32 = 16;
+/// The interval in nanoseconds at which a long request renews its intents, which a resolver would
+/// otherwise take for abandoned.
+const RENEWAL_NS: u64 = PATIENCE_NS / 3;
 
 /// A chain of a request, with what a group must know about its events.
 #[derive(Clone, Debug)]
@@ -112,9 +114,12 @@ pub struct Sequence {
     window: usize,
     /// The value of `first` when a chain last had to wait.
     blocked_at: Option<usize>,
-    /// The number of waits since the last progress, and in all.
+    /// The number of waits since the last progress.
     stalls: u32,
-    waits: u32,
+    /// The groups' time at the first answer, or at the last renewal of the intents.
+    renewed_at: Option<u64>,
+    /// The local cluster if a chain leaves it, and otherwise 0.
+    home: u32,
     /// The later chains that are releasing their intents.
     yielding: Vec<usize>,
     /// The index after the last chain that was ever asked about.
@@ -136,7 +141,9 @@ impl Sequence {
         let trial = trial(&members);
         let mut round = Round::new(after);
         round.deciders = deciders.to_vec();
+        let across = members.iter().find_map(|member| member.chain.across);
         Self {
+            home: across.map_or(0, |across| across.home),
             is_trial: trial.is_some(),
             chains: match trial {
                 Some(trial) => vec![trial],
@@ -147,7 +154,7 @@ impl Sequence {
             first: 0,
             blocked_at: None,
             stalls: 0,
-            waits: 0,
+            renewed_at: None,
             yielding: Vec::new(),
             begun: 0,
             round,
@@ -163,13 +170,21 @@ impl Sequence {
         let (step, mut asks) = (steps.min().unwrap_or(Step::Done), Vec::new());
         // These are the groups in which an earlier chain comes first.
         let mut behind: Vec<u64> = Vec::new();
+        // Only the chains that leave the region have the cluster in the addresses of local groups.
+        let home = u64::from(self.home);
+        let in_full = |group| match address::cluster(group) {
+            0 => address::of(home, group),
+            _ => group,
+        };
         self.round.begin();
         for at in due {
             let chain = &mut self.chains[at];
             let mut questions = Vec::new();
             if chain.step() == step {
                 chain.begin(&self.round.deciders);
-                questions = chain.questions(self.round.after, |group| behind.contains(&group));
+                let is_behind = |group| behind.contains(&in_full(group));
+                questions = chain.questions(self.round.after, is_behind);
+                (questions.iter_mut()).for_each(|one| one.group = in_full(one.group));
             }
             if questions.iter().any(|one| overflows(one, &asks)) {
                 break;
@@ -182,7 +197,7 @@ impl Sequence {
                 // Only a deciding group that is asked in its turn ends its part in this round.
                 _ => (chain.unfinished_groups())
                     .filter(|(part, _)| step != Step::Decide || !is_asked(*part))
-                    .map(|(_, group)| group)
+                    .map(|(_, group)| in_full(group))
                     .collect(),
             };
             for group in groups {
@@ -234,12 +249,9 @@ impl Sequence {
         for chain in &mut self.chains[self.first..self.begun] {
             chain.unblock(false);
         }
-        self.waits += 1;
         if self.stalls >= STALLS_MAX {
             self.window = 1;
-        }
-        if self.stalls >= STALLS_MAX || self.waits.is_multiple_of(WAITS_MAX) {
-            self.yield_from(self.first + self.window);
+            self.yield_from(self.first + 1);
         }
     }
 
@@ -264,8 +276,24 @@ impl Sequence {
         for question in self.chains[at].news() {
             put(&question, &mut self.news);
         }
-        let next = self.chains[at].next_attempt();
-        next.map(|next| self.chains[at] = next).is_some()
+        let Some(next) = self.chains[at].next_attempt() else {
+            return false;
+        };
+        self.round.pause_ns = self.round.pause_ns.max(self.chains[at].backoff_ns());
+        self.chains[at] = next;
+        true
+    }
+
+    /// Renews the open intents, if that is due.
+    fn renew(&mut self) {
+        let now = self.round.after;
+        let renewed_at = self.renewed_at.get_or_insert(now);
+        if now - *renewed_at >= RENEWAL_NS && !is_planted(Mutant::IntentsNotRenewed) {
+            *renewed_at = now;
+            for question in self.chains[self.first..].iter().flat_map(Running::renewals) {
+                put(&question, &mut self.news);
+            }
+        }
     }
 
     /// Processes the answers to the last round's requests, in the same order. Pass an empty answer
@@ -296,11 +324,12 @@ impl Sequence {
         if self.first > before {
             self.window = self.members.len().min(2 * self.window);
         }
+        self.renew();
         Ok(())
     }
 
-    /// Returns the notifications that report outcomes to groups in remote regions. Send them after
-    /// each round, without waiting for the answers.
+    /// Returns the notifications that report outcomes to remote regions or renew local intents. Send
+    /// them after each round, without waiting for the answers.
     pub fn take_news(&mut self) -> Vec<Ask> {
         std::mem::take(&mut self.news)
     }

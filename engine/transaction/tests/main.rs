@@ -1,5 +1,6 @@
 //! Tests two-phase commit against real ledgers, with coordinators that may crash at any moment.
 
+mod abroad;
 mod carrying;
 mod guessing;
 mod judges;

@@ -4,6 +4,7 @@ mod cluster;
 mod concurrent;
 mod escrow;
 mod events;
+mod stalls;
 
 use ledger::account::{Account, AccountFlags};
 use ledger::change::ChangeEvent;

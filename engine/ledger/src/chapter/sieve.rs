@@ -51,16 +51,33 @@ impl Sieve {
         }
         let ends = [&events[0], &events[events.len() - 1]];
         if ends.iter().any(|event| event.id.get() <= chapters.id_max()) {
-            self.sift_all(chapters, end, events);
+            self.sift_all(chapters, end, events.iter().map(|event| event.id.get()));
         }
     }
 
+    /// Checks a list of ids like `sift`. It leaves out those beyond the size of a batch.
+    pub(crate) fn sift_ids(&mut self, chapters: &ChapterSet, end: usize, ids: &[u128]) {
+        if end > 0 && ids.len() >= EVENTS_MIN {
+            self.sift_all(chapters, end, ids.iter().copied().take(EVENTS_MAX));
+        }
+    }
+
+    /// Marks the first `events` ids as being in no chapter, which the caller knows.
+    pub(crate) fn pass(&mut self, events: usize) {
+        let words = self.0.iter_mut().take(events.div_ceil(64));
+        words.for_each(|word| *word = u64::MAX);
+    }
+
     #[inline(never)]
-    fn sift_all(&mut self, chapters: &ChapterSet, end: usize, events: &[Transfer]) {
+    fn sift_all(
+        &mut self,
+        chapters: &ChapterSet,
+        end: usize,
+        ids: impl ExactSizeIterator<Item = u128>,
+    ) {
         let mut keys = [(Key::default(), 0_u32); EVENTS_MAX];
-        let keys = &mut keys[..events.len()];
-        for ((event, place), key) in events.iter().zip(0..).zip(&mut *keys) {
-            let id = event.id.get();
+        let keys = &mut keys[..ids.len()];
+        for ((id, place), key) in ids.zip(0..).zip(&mut *keys) {
             *key = (Key::new(Field::Id, id), place);
             if chapters.rising_around(id, end).next().is_none() {
                 self.0[place as usize / 64] |= 1 << (place % 64);

@@ -22,7 +22,7 @@ mod promises;
 use rows::widest;
 
 use self::ahead::{AHEAD, Ahead};
-use crate::chapter::sieve::Sieve;
+use crate::chapter::sieve::{Sieve, Sifted};
 use crate::execute::batch::{Creation, Head, Outcome};
 use crate::execute::imported;
 use crate::execute::new_transfer::{self, Movement};
@@ -73,10 +73,21 @@ impl<'a> TransferCreation<'a> {
         undo_log: &'a mut UndoLog,
         events: &'a [Transfer],
     ) -> Self {
-        if books.accounts.is_elsewhere() {
-            books.fetch_accounts(events);
-        }
-        let mut creation = Self {
+        let mut creation = Self::unprimed(books, digest, undo_log, events);
+        creation.prime(Sifted::Maybe);
+        creation
+    }
+
+    /// Returns a creation whose pipeline is empty until [`Self::prime`] is called. The two steps
+    /// save a move of its buffers, which costs as much as a transaction's few events.
+    #[inline(always)]
+    pub(crate) fn unprimed(
+        books: &'a mut Books,
+        digest: &'a mut Digest,
+        undo_log: &'a mut UndoLog,
+        events: &'a [Transfer],
+    ) -> Self {
+        Self {
             books,
             digest,
             undo_log,
@@ -85,12 +96,21 @@ impl<'a> TransferCreation<'a> {
             sieve: Sieve::UNSIFTED,
             promises: false,
             held: &[],
-        };
-        creation.books.transfers.sift(events, &mut creation.sieve);
-        creation.hash(0);
-        creation.hash(AHEAD);
-        creation.guess(0);
-        creation
+        }
+    }
+
+    /// Fills the pipeline. `sifted` says whether any of the events' ids may be in a chapter.
+    pub(crate) fn prime(&mut self, sifted: Sifted) {
+        if self.books.accounts.is_elsewhere() {
+            self.books.fetch_accounts(self.events);
+        }
+        match sifted {
+            Sifted::Maybe => self.books.transfers.sift(self.events, &mut self.sieve),
+            Sifted::No => self.sieve.pass(self.events.len()),
+        }
+        self.hash(0);
+        self.hash(AHEAD);
+        self.guess(0);
     }
 
     /// Refuses the events at these indexes without using up their ids.

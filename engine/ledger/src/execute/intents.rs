@@ -8,10 +8,10 @@
 //! - A post stores the events as ordinary rows, followed by the transaction's record. It cannot
 //!   fail, because the intent has set table capacity aside and other writes have respected it.
 
-use xxhash_rust::xxh3::xxh3_64;
 use zerocopy::little_endian::U32;
-use zerocopy::{IntoBytes, transmute};
+use zerocopy::transmute;
 
+use crate::chapter::sieve::Sifted;
 use crate::execute::batch::{self, Outcome};
 use crate::execute::create_accounts::AccountCreation;
 use crate::execute::create_transfers::TransferCreation;
@@ -23,11 +23,14 @@ use crate::records::mutants::{Mutant, is_planted};
 use crate::records::row::{Ending, Record};
 use crate::records::status::{CreateAccountStatus, CreateTransferStatus};
 use crate::records::transaction::{Answer, Context, Reserve, Resolve, State};
-use crate::records::transaction::{DELEGATE, HELD, TELL, WITHDRAW};
+use crate::records::transaction::{DELEGATE, HELD, TELL, WITHDRAW, hash_of};
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
 use crate::tables::intents::{Claim, Decision, Intent, IntentHead};
+
+/// The rows that an objecting intent may add: a spent id and the record.
+pub(super) const OBJECTION_ROWS: usize = 2;
 
 /// The first event of a part that violates a rule: its index and its result.
 type Objection = (usize, Outcome<u32>);
@@ -45,11 +48,6 @@ fn rows_for(context: &Context, events: &[Transfer]) -> [usize; 3] {
     ]
 }
 
-/// Returns the hash of a group's events, which is never 0.
-pub(super) fn hash_of(events: &[Transfer]) -> u64 {
-    xxh3_64(events.as_bytes()).max(1)
-}
-
 fn as_accounts(events: &[Transfer]) -> impl Iterator<Item = Account> {
     events.iter().map(|event| transmute!(*event))
 }
@@ -62,10 +60,14 @@ impl Transacting<'_> {
         if self.must_wait(number, &context, own) {
             return held;
         }
-        if !self.has_room(&context, own) {
+        // Other transactions may free capacity. Without them, a full table fails the chain.
+        let has_room = self.has_room(&context, own);
+        let is_alone = self.books.transactions.is_empty();
+        if !(has_room || is_alone && self.books.transfers.has_room(OBJECTION_ROWS)) {
             return self.without_room(number, &context, own);
         }
         let (mut events, objection) = self.rehearse(number, &context, own);
+        let objection = objection.or((!has_room).then(|| (0, self.full(&context, own))));
         if !context.has(Context::ACCOUNTS) {
             let failed = objection.map(|(place, _)| &own[place]);
             let mut escrow = Escrow::of_chain(self.books);
@@ -123,6 +125,19 @@ impl Transacting<'_> {
             && books.pendings.has_room(pendings)
     }
 
+    /// Returns the result for valid events that leave too little capacity for their intent.
+    fn full(&self, context: &Context, own: &[Transfer]) -> Outcome<u32> {
+        let [_, _, pendings] = rows_for(context, own);
+        let status = match self.books.pendings.has_room(pendings) {
+            true => CreateTransferStatus::TransfersFull,
+            false => CreateTransferStatus::PendingsFull,
+        };
+        Outcome {
+            status: status.number(),
+            timestamp: self.at.first,
+        }
+    }
+
     /// Returns the answer if a table is full. A retry of a chain that was posted needs no capacity,
     /// and its refusal needs no record, because the id stays taken.
     fn without_room(&mut self, number: u128, context: &Context, own: &[Transfer]) -> Answer {
@@ -165,7 +180,8 @@ impl Transacting<'_> {
         });
         let own = &own[..misfit.map_or(own.len(), |(place, _)| place)];
         let mut stored = Vec::with_capacity(own.len());
-        let mut creation = TransferCreation::new(self.books, digest, self.undo_log, own);
+        let mut creation = TransferCreation::unprimed(self.books, digest, self.undo_log, own);
+        creation.prime(self.sifted);
         let objection = batch::rehearse(&mut creation, own, self.at, imports, |creation| {
             stored.push(creation.newest());
         });
@@ -175,14 +191,18 @@ impl Transacting<'_> {
     /// Executes a resolve request for a transaction that has an open intent.
     pub(super) fn resolve_intent(&mut self, asked: &Resolve, mut head: IntentHead) -> Answer {
         let (number, action, now) = (head.number.get(), asked.posts.get(), self.at.first);
+        if action == TELL && asked.has(Resolve::RENEWS) {
+            self.books.transactions.renew(number, now);
+        }
         if action == TELL || !self.may_end(number, action) {
             return head.answer(now);
         }
-        let decision = head.decision().unwrap_or_else(|| head.decide(asked));
+        let intent = self.books.transactions.intents.get_mut(number);
+        let intent = intent.expect("the caller has found it");
+        let decision = (head.decision()).unwrap_or_else(|| head.decide(asked, &intent.events));
         // A void that adds no visible row cannot disturb the order of a request's events.
         if asked.has(Resolve::DEFERS) && decision != Decision::Void {
-            let intent = self.books.transactions.intents.get_mut(number);
-            intent.expect("the caller has found it").head = head;
+            intent.head = head;
             self.at = self.at.after(1);
             return head.answer(now);
         }
@@ -196,6 +216,7 @@ impl Transacting<'_> {
             self.post(&head, &events);
         } else {
             record.refusal = Some((head.reason[0].get(), head.reason[1].get()));
+            record.events_hash = head.culprit.get().max(1);
             ending.timestamp = head.timestamp(now);
         }
         if decision == Decision::VoidAndSpend {
@@ -229,7 +250,10 @@ impl Transacting<'_> {
             }
             return;
         }
-        TransferCreation::new(self.books, self.digest, self.undo_log, events).store_all(self.at);
+        let mut creation =
+            TransferCreation::unprimed(self.books, self.digest, self.undo_log, events);
+        creation.prime(Sifted::No);
+        creation.store_all(self.at);
         let (number, context) = (head.number.get(), &head.context);
         for partner in [head.first_group, context.gate, context.partner] {
             (self.books.partners).posted(partner.get(), number, self.at.first);
@@ -257,10 +281,12 @@ fn kind_of(context: &Context, status: u32) -> (bool, bool) {
 }
 
 impl IntentHead {
-    /// Records the decision that follows from a request to post, void or withdraw.
-    fn decide(&mut self, asked: &Resolve) -> Decision {
-        let is_blamed = !asked.has(Resolve::SPARES) || is_planted(Mutant::EveryObjectionSpends);
-        let spends = self.objects() && self.held != 0 && asked.status == self.objection[1];
+    /// Records the decision that follows from a request to post, void or withdraw. `held` are the
+    /// events that the intent holds.
+    fn decide(&mut self, asked: &Resolve, held: &[Transfer]) -> Decision {
+        let spends = self.objects() && !held.is_empty() && asked.status == self.objection[1];
+        let is_blamed =
+            || asked.fingerprint() == hash_of(held) || is_planted(Mutant::EveryObjectionSpends);
         // If the fingerprints differ, the decider has posted a different chain under this number.
         let is_other = differ(asked.fingerprint(), self.context.fingerprint.get());
         let expired = CreateTransferStatus::PendingTransferExpired.number();
@@ -269,10 +295,13 @@ impl IntentHead {
             1 if is_other => (Decision::Void, [0, expired]),
             1 if self.objects() => (Decision::Void, [0, self.objection[1].get()]),
             1 => (Decision::Post, [0, 0]),
-            _ if spends && is_blamed => (Decision::VoidAndSpend, given),
+            _ if spends && is_blamed() => (Decision::VoidAndSpend, given),
             _ => (Decision::Void, given),
         };
         (self.decision, self.reason) = ((decision as u32).into(), reason.map(U32::new));
+        if asked.posts != 1 {
+            self.culprit.set(asked.fingerprint());
+        }
         decision
     }
 
@@ -291,7 +320,7 @@ impl IntentHead {
         let (state, [event, status], first_group) = match self.decision() {
             None => (State::Reserved, self.objection, self.first_group),
             Some(Decision::Post) => (State::Posted, self.reason, self.context.fingerprint),
-            Some(_) => (State::Void, self.reason, 0.into()),
+            Some(_) => (State::Void, self.reason, self.culprit),
         };
         let answer = Answer {
             first_group,
@@ -308,9 +337,10 @@ impl Record {
     /// Returns the state of a transaction whose intent has ended.
     pub(crate) fn answer(&self, ending: Ending) -> Answer {
         match self.refusal {
-            Some((event, status)) => {
-                Answer::new(State::Void, ending.timestamp).because(event, status)
-            }
+            Some((event, status)) => Answer {
+                first_group: self.events_hash.into(),
+                ..Answer::new(State::Void, ending.timestamp).because(event, status)
+            },
             None if is_planted(Mutant::PostForgotten) => {
                 Answer::new(State::Void, ending.timestamp).because(0, 1)
             }

@@ -15,17 +15,18 @@ use std::collections::BTreeMap;
 
 use zerocopy::FromBytes;
 
+use crate::chapter::sieve::Sifted;
 use crate::execute::batch;
 use crate::execute::create_transfers::TransferCreation;
 use crate::execute::escrow::Escrow;
 use crate::execute::imported;
-use crate::execute::intents::hash_of;
+use crate::execute::intents::OBJECTION_ROWS;
 use crate::execute::new_transfer;
 use crate::execute::undo_log::UndoLog;
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::row::{Ending, Record, TransferRow};
 use crate::records::status::{CreateResult, CreateTransferStatus};
-use crate::records::transaction::{Answer, Part, Reserve, Resolve, State, id, number_of};
+use crate::records::transaction::{Answer, Part, Reserve, Resolve, State, hash_of, id, number_of};
 use crate::records::transaction::{Context, DELEGATE, HELD, NUMBER_TAKEN, QUEUED, TELL, WITHDRAW};
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::books::Books;
@@ -42,6 +43,8 @@ pub(crate) struct Transacting<'a> {
     pub(crate) at: Timestamps,
     /// True if an earlier part of the same coordinator was answered "busy" in this command.
     pub(crate) is_queued: bool,
+    /// Whether a chapter may have the number or an event's id of the part that is being reserved.
+    pub(crate) sifted: Sifted,
 }
 
 impl Transacting<'_> {
@@ -49,7 +52,7 @@ impl Transacting<'_> {
     pub(crate) fn reserve(&mut self, head: &Reserve, own: &[Transfer]) -> Answer {
         let has_intent = makes_intent(self.books, head);
         self.is_queued &= has_intent && head.context().has(Context::FOLLOWS);
-        let answer = match self.books.record_of(head.number.get()) {
+        let answer = match self.books.find_record(head.number.get(), self.sifted) {
             Some(record) => self.reserve_again(head, own, &record),
             None if self.is_queued => Answer::new(State::Busy, self.at.first).because(0, QUEUED),
             None if has_intent => self.intend(head, own),
@@ -287,10 +290,37 @@ impl Transacting<'_> {
 impl Books {
     /// Returns the record of a transaction, which for an open intent has no outcome yet.
     pub(crate) fn record_of(&self, number: u128) -> Option<Record> {
+        self.find_record(number, Sifted::Maybe)
+    }
+
+    fn find_record(&self, number: u128, sifted: Sifted) -> Option<Record> {
         match self.transactions.intents.get(number) {
             Some(intent) => Some(intent.head.record()),
-            None => self.transfers.record(id(number, Part::Record, 0)),
+            None => self.transfers.record(id(number, Part::Record, 0), sifted),
         }
+    }
+
+    /// Returns for each part whether a chapter may have its number or one of its events' ids. Many
+    /// small parts are much cheaper to look up together.
+    pub(crate) fn sift_parts(&self, parts: &[(&Reserve, &[Transfer])]) -> Vec<Sifted> {
+        if parts.len() == 1 {
+            return vec![Sifted::Maybe];
+        }
+        let mut ids = Vec::new();
+        for (head, own) in parts {
+            ids.push(head.number.get());
+            ids.extend(own.iter().map(|event| event.id.get()));
+        }
+        let (sieve, mut end) = (self.transfers.sift_ids(&ids), 0);
+        let of_part = |(_, own): &(&Reserve, &[Transfer])| {
+            let start = end;
+            end += 1 + own.len();
+            match (start..end).all(|place| sieve.of(place) == Sifted::No) {
+                true => Sifted::No,
+                false => Sifted::Maybe,
+            }
+        };
+        parts.iter().map(of_part).collect()
     }
 
     /// Returns a row that a transaction with a record must have.
@@ -418,10 +448,11 @@ const fn rows_for(own: &[Transfer]) -> usize {
     2 * own.len() + 1
 }
 
-/// Returns whether the transaction is new and the transfer table has too little capacity for it.
+/// Returns whether the transaction is new and the transfer table has too little capacity for it. An
+/// intent needs less, because it can object that its events do not fit.
 pub(crate) fn lacks_room(books: &Books, head: &Reserve, own: &[Transfer]) -> bool {
     let rows = match makes_intent(books, head) {
-        true => 1,
+        true => OBJECTION_ROWS,
         false => rows_for(own),
     };
     !books.transfers.has_room(rows) && books.record_of(head.number.get()).is_none()

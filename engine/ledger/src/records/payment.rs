@@ -62,8 +62,8 @@ pub struct PaymentPart {
     pub partner: U64,
     /// The hash of the chain's events, or 0.
     pub fingerprint: U64,
-    /// The timestamp of the part's post or void, or of its reservation while it is open. It is 0
-    /// if the part was never reserved.
+    /// The timestamp of the part's post or void, or the time since which it is open. A part that was
+    /// never reserved has no events, and has a timestamp only from level 5 on.
     pub timestamp: U64,
     /// In the entry that ends a page, the value for [`PostedFilter::page`].
     pub next_page: U64,

@@ -43,7 +43,8 @@ pub(crate) struct Record {
     pub(crate) gate: u64,
     pub(crate) partner: u64,
     pub(crate) groups: u16,
-    /// The hash of the group's events, if the transaction has had an intent, and otherwise 0.
+    /// The hash of the group's events, if the transaction has had an intent, and otherwise 0. After a
+    /// void, it is the fingerprint of the chain's failed event, or 1 if no event is to blame.
     pub(crate) events_hash: u64,
     /// The end of the transaction's intent. It is `None` if the transaction has reservations, whose
     /// rows tell its state.

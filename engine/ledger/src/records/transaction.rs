@@ -38,6 +38,7 @@
 //!   ([`DELEGATE`]), and nobody asks the decider to post before that. A decider that is down
 //!   therefore blocks only the transactions that were delegated to it.
 
+use xxhash_rust::xxh3::xxh3_64;
 use zerocopy::little_endian::{U16, U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -233,8 +234,9 @@ pub struct Resolve {
     pub event: U32,
     /// For a void, the status of the event that failed.
     pub status: U32,
-    /// Eight bytes with the fingerprint of the chain that the decider has posted, or zeros if it is
-    /// not given. The next byte has the flags, and the last three bytes are zero.
+    /// Eight bytes with a fingerprint, or zeros if none is given. A post has that of the chain which
+    /// the decider has posted, and a void has that of the failed event. The next byte has the flags,
+    /// and the last three bytes are zero.
     pub reserved: [u8; 12],
 }
 
@@ -242,8 +244,8 @@ impl Resolve {
     /// The group records the decision, but adds the intent's rows only at the next request. Rows
     /// can thus keep the order of the client's batch, whichever group decides each chain.
     pub const DEFERS: u8 = 1;
-    /// The chain has failed at an event of another group, so this group's objection uses up no id.
-    pub const SPARES: u8 = 1 << 1;
+    /// The coordinator is still at work, so the intent's age begins anew. It goes with [`TELL`].
+    pub const RENEWS: u8 = 1 << 1;
 
     /// Returns the request with exactly these flags, which only intents heed.
     #[must_use]
@@ -270,9 +272,21 @@ impl Resolve {
         self
     }
 
+    /// Returns the void with the fingerprint of the event at which the chain has failed. Several
+    /// groups may object to a chain, but only the one with this event uses up an id.
+    #[must_use]
+    pub fn blaming(self, event: &Transfer) -> Self {
+        self.with_fingerprint(hash_of(std::slice::from_ref(event)))
+    }
+
     pub(crate) fn fingerprint(&self) -> u64 {
         U64::read_from_prefix(&self.reserved).map_or(0, |(fingerprint, _)| fingerprint.get())
     }
+}
+
+/// Returns the hash of a group's events, which is never 0.
+pub(crate) fn hash_of(events: &[Transfer]) -> u64 {
+    xxh3_64(events.as_bytes()).max(1)
 }
 
 /// A group's reply to a request about a transaction, which reports the transaction's state in that
@@ -307,7 +321,8 @@ pub struct Answer {
     /// is the timestamp of the existing transfer or account.
     pub timestamp: U64,
     /// If the state is `Reserved`, the deciding group that the reservation recorded. If it is
-    /// `Posted`, the chain's fingerprint, if there is one. Otherwise it is zero.
+    /// `Posted` or `Void`, the fingerprint that the other groups need; see [`Resolve::reserved`].
+    /// Otherwise it is zero.
     pub first_group: U64,
 }
 

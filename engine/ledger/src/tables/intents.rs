@@ -18,7 +18,7 @@ use crate::records::transfer::Transfer;
 #[repr(C)]
 pub(crate) struct IntentHead {
     pub(crate) number: U128,
-    /// The timestamp at which the intent was made.
+    /// The timestamp at which the intent was made or last renewed.
     pub(crate) since: U64,
     /// The address of the group that decides the transaction's outcome.
     pub(crate) first_group: U64,
@@ -38,7 +38,9 @@ pub(crate) struct IntentHead {
     pub(crate) decision: U32,
     /// The chain's failed event and its status, if that decision is a void.
     pub(crate) reason: [U32; 2],
-    pub(crate) reserved: [u8; 24],
+    /// The fingerprint of that event, or 0.
+    pub(crate) culprit: U64,
+    pub(crate) reserved: [u8; 16],
 }
 
 const _: () = assert!(size_of::<IntentHead>() == size_of::<Transfer>());

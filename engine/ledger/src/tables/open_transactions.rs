@@ -124,6 +124,14 @@ impl OpenTransactions {
         intent
     }
 
+    /// Makes an open intent count as open since `now`.
+    pub(crate) fn renew(&mut self, number: u128, now: u64) {
+        let intent = self.intents.get_mut(number);
+        intent.expect("the caller has found it").head.since.set(now);
+        self.end(number);
+        self.begin(number, now);
+    }
+
     fn begin(&mut self, number: u128, since: u64) {
         self.since.insert(number, since);
         self.parked

@@ -86,6 +86,8 @@ struct Partner {
     periods: VecDeque<VecDeque<PartnerPayment>>,
     /// The number of payments in `periods`.
     count: usize,
+    /// An upper bound on the number of payments in any period but the newest.
+    older_max: usize,
     missing: Option<PartnerPayment>,
 }
 
@@ -96,21 +98,35 @@ impl Partner {
             Some(last) if last.back().map(period) == Some(period(&payment)) => {
                 last.push_back(payment);
             }
-            _ => self.periods.push_back([payment].into()),
+            last => {
+                self.older_max = self.older_max.max(last.map_or(0, |last| last.len()));
+                self.periods.push_back([payment].into());
+            }
         }
         self.count += 1;
         if self.periods.len() > PERIODS_MAX {
             self.count -= self.periods.pop_front().map_or(0, |oldest| oldest.len());
         }
         if self.count > PAYMENTS_MAX
-            && let Some(busiest) = self.periods.iter_mut().max_by_key(|period| period.len())
+            && let Some(busiest) = self.busiest()
         {
             busiest.pop_front();
-            self.count -= 1;
             if busiest.capacity() > 2 * busiest.len() {
                 busiest.shrink_to_fit();
             }
+            self.count -= 1;
         }
+    }
+
+    /// Returns the newest of the periods that have the most payments. Under load that is nearly
+    /// always the current one, which needs no search.
+    fn busiest(&mut self) -> Option<&mut VecDeque<PartnerPayment>> {
+        if self.periods.back()?.len() >= self.older_max {
+            return self.periods.back_mut();
+        }
+        let busiest = self.periods.iter_mut().max_by_key(|period| period.len())?;
+        self.older_max = busiest.len();
+        Some(busiest)
     }
 
     /// Returns at most `most` payments, oldest first, and then the missing one. If not all fit, it

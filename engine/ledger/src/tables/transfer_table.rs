@@ -238,8 +238,9 @@ impl TransferTable {
 
     /// Returns the transaction record that is stored under this id. If another kind of row has the
     /// id, it returns a refusal.
-    pub(crate) fn record(&self, id: u128) -> Option<Record> {
-        Some(self.event_of(id)?.as_record().unwrap_or(Record::FOREIGN))
+    pub(crate) fn record(&self, id: u128, sifted: Sifted) -> Option<Record> {
+        let row = self.find_row(id, self.hasher.hash(id), sifted)?;
+        Some(self.rows.get(row).as_record().unwrap_or(Record::FOREIGN))
     }
 
     /// Returns the row of the transfer with this id.
@@ -253,6 +254,19 @@ impl TransferTable {
     /// Runs the batched id filter, which marks in `sieve` the events whose ids are in no chapter.
     pub(crate) fn sift(&self, events: &[Transfer], sieve: &mut Sieve) {
         sieve.sift(self.rows.chapter_set(), self.forgotten, events);
+    }
+
+    /// Runs the batched id filter for a list of ids, and prefetches their buckets in memory.
+    pub(crate) fn sift_ids(&self, ids: &[u128]) -> Sieve {
+        let mut sieve = Sieve::UNSIFTED;
+        sieve.sift_ids(self.rows.chapter_set(), self.forgotten, ids);
+        ids.iter().for_each(|id| self.prefetch_bucket(*id));
+        sieve
+    }
+
+    /// Prefetches the place of an out-of-order id in the hash index.
+    pub(crate) fn prefetch_bucket(&self, id: u128) {
+        self.strays.prefetch(self.hasher.hash(id));
     }
 
     /// Runs the first prefetch step for an id that will be looked up after `others` other ids.

@@ -4,6 +4,7 @@
 use ledger::status::CreateTransferStatus;
 use ledger::transaction::Context;
 
+use crate::mutants::{Mutant, is_planted};
 use crate::numbers;
 use crate::part::Part;
 use crate::running::{GIVEN_UP, RESTARTED, Reason, Running, Step};
@@ -11,6 +12,10 @@ use crate::running::{GIVEN_UP, RESTARTED, Reason, Running, Step};
 /// The maximum number of attempts for one chain between regions. Without it, a remote region that
 /// keeps holding the chain's ids could cause endless restarts.
 const ATTEMPTS_MAX: u32 = 64;
+
+/// The longest pause, in nanoseconds, before the next attempt of a chain that had to wait in
+/// another region. It is well above a round trip between continents.
+const BACKOFF_NS_MAX: u64 = 1_000_000_000;
 
 /// A chain's relation to its earlier attempts and to the other chains of its request.
 #[derive(Clone, Copy, Default)]
@@ -80,6 +85,18 @@ impl Running {
             }),
             ..Self::new(number, self.events.clone(), &groups, self.across)
         })
+    }
+
+    /// Returns the nanoseconds for which the next attempt should hold nothing.
+    ///
+    /// Each region reserves its own part first, so two regions can wait for each other. Both then
+    /// give up at about the same time, and only a random pause keeps them from meeting again.
+    pub(crate) fn backoff_ns(&self) -> u64 {
+        let is_held = self.parts.iter().any(|part| part.is_held && part.is_abroad);
+        match is_held && !is_planted(Mutant::RegionsRestartTogether) {
+            true => (self.number >> 32) as u64 % BACKOFF_NS_MAX,
+            false => 0,
+        }
     }
 
     pub(crate) const fn step(&self) -> Step {

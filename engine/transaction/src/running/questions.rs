@@ -70,6 +70,20 @@ impl Running {
             .collect()
     }
 
+    /// Returns the notifications that keep resolvers from voiding the attempt's local intents. A
+    /// payment between regions that awaits its decision is not renewed, so that its age shows.
+    pub(crate) fn renewals(&self) -> impl Iterator<Item = Question> {
+        let renewal = Resolve {
+            number: self.number.into(),
+            posts: TELL.into(),
+            ..Resolve::default().with_flags(Resolve::RENEWS)
+        };
+        let is_due = self.is_reserving() || self.persists() && self.step < Step::Follow;
+        let parts = self.parts.iter().enumerate();
+        let held = parts.filter(move |(_, part)| is_due && !part.is_abroad && part.is_reserved());
+        held.map(move |(at, _)| self.resolving(at, &renewal))
+    }
+
     /// Returns the resolve action for the chain's current state: 1 to post, or 0 to void.
     fn outcome(&self) -> u32 {
         u32::from(self.broken.is_none())
@@ -138,7 +152,7 @@ impl Running {
     fn resolve(&self, at: usize, action: u32, after: u64, defers: bool) -> Question {
         let (event, status) = self.broken.unwrap_or_default();
         let part = &self.parts[at];
-        let resolve = Resolve {
+        let mut resolve = Resolve {
             number: self.number.into(),
             after: part.moment(after).into(),
             posts: action.into(),
@@ -146,17 +160,19 @@ impl Running {
             status: status.into(),
             ..Resolve::default()
         };
-        let mut flags = 0;
         if defers && !part.is_abroad && !is_planted(Mutant::PostsOutOfOrder) {
-            flags |= Resolve::DEFERS;
+            resolve = resolve.with_flags(Resolve::DEFERS);
         }
-        if self.order.is_some() && status != 0 && part.places.binary_search(&event).is_err() {
-            flags |= Resolve::SPARES;
+        if self.order.is_some() && status != 0 {
+            resolve = resolve.blaming(&self.events[event]);
         }
-        let resolve = resolve.with_flags(flags);
+        self.resolving(at, &resolve)
+    }
+
+    fn resolving(&self, at: usize, resolve: &Resolve) -> Question {
         Question {
             part: at,
-            group: part.group,
+            group: self.parts[at].group,
             operation: operation::RESOLVE,
             bytes: resolve.as_bytes().to_vec(),
         }

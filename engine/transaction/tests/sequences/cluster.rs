@@ -15,7 +15,7 @@ use transaction::sequence::{Member, Sequence};
 use transaction::{Ask, numbers};
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
-const LIMITS: Limits = Limits {
+pub(crate) const LIMITS: Limits = Limits {
     accounts_max: 1_000,
     transfers_max: 1_000_000,
     pendings_max: 20_000,
@@ -95,7 +95,12 @@ impl Cluster {
 
     /// Lets a group's resolver end all transactions, as if they had been open for too long.
     pub(crate) fn resolve(&mut self, group: u64) {
-        let (mut resolver, first) = Resolver::begin(group, self.now + 2 * PATIENCE_NS);
+        self.resolve_at(group, self.now + 2 * PATIENCE_NS);
+    }
+
+    /// Lets a group's resolver end the transactions that count as abandoned at this time.
+    pub(crate) fn resolve_at(&mut self, group: u64, now: u64) {
+        let (mut resolver, first) = Resolver::begin(group, now);
         let mut asks = vec![first];
         while !asks.is_empty() {
             let answers: Vec<Vec<u8>> = asks.iter().map(|ask| self.ask(ask)).collect();
@@ -171,6 +176,7 @@ impl Coordinator {
         if self.answers.len() == self.asks.len() {
             let answers = std::mem::take(&mut self.answers);
             self.sequence.answered(&answers).expect("answers");
+            (self.sequence.take_news().iter()).for_each(|news| drop(cluster.ask(news)));
             (self.asks, self.rounds) = (self.sequence.asks(), self.rounds + 1);
             assert!(self.rounds < 20_000, "the request never ends");
         }

@@ -1,0 +1,130 @@
+//! Tests the order of a request with payments abroad, and regions that wait for each other.
+
+use ledger::status::{CreateResult, CreateTransferStatus as S};
+use ledger::transfer::{Transfer, TransferFlags as F};
+use transaction::carrier::{Across, Chain};
+use transaction::sequence::{Member, Sequence};
+use transaction::{Ask, address, numbers};
+
+use crate::carriers::{Mutant, plant};
+use crate::world::{World, transfer};
+
+/// The time that a round takes if it leaves the region, in nanoseconds.
+const ROUND_TRIP_NS: u64 = 200_000_000;
+
+/// Returns a transfer in the first group of a region, with the address of that group.
+fn event(region: u32, id: u128, accounts: (u128, u128), amount: u128, flags: F) -> (u64, Transfer) {
+    let mut event = transfer(id, accounts, amount, 1_000 * region);
+    event.flags.set(flags.0);
+    (address::of(region.into(), 0), event)
+}
+
+/// A request of a region's client, with the time of its next round.
+struct Request {
+    home: u32,
+    sequence: Sequence,
+    due: Option<u64>,
+}
+
+impl Request {
+    /// Numbers the chains as a gateway does, which leaves the cluster out of a local chain's groups.
+    fn new(world: &World, home: u32, client: u128, chains: Vec<Vec<(u64, Transfer)>>) -> Self {
+        let member = |(at, mut events): (u16, Vec<(u64, Transfer)>)| {
+            let leaves = (events.iter()).any(|(group, _)| address::cluster(*group) != home);
+            for (group, _) in events.iter_mut().filter(|_| !leaves) {
+                *group = address::group(*group);
+            }
+            let decider = world.deciders().first().copied();
+            let transfers = events.iter().map(|one| &one.1);
+            Member::from(Chain {
+                number: numbers::first(home.into(), client, 1, at, transfers),
+                events,
+                across: leaves.then_some(Across { home, decider }),
+            })
+        };
+        let members = (0..).zip(chains).map(member).collect();
+        Self {
+            home,
+            sequence: Sequence::new(members, 0, &world.deciders()),
+            due: Some(0),
+        }
+    }
+
+    fn round(&mut self, world: &mut World) {
+        let (asks, home) = (self.sequence.asks(), self.home);
+        let mut send = |mut ask: Ask| {
+            if address::cluster(ask.group) == 0 {
+                ask.group = address::of(home.into(), ask.group);
+            }
+            world.ask_from(home, &ask)
+        };
+        let leaves = (asks.iter()).any(|ask| ![0, home].contains(&address::cluster(ask.group)));
+        // The requests of a round may arrive in any order.
+        let mut answers = Vec::from_iter(asks.into_iter().rev().map(&mut send));
+        answers.reverse();
+        self.sequence.answered(&answers).expect("answers");
+        (self.sequence.take_news().into_iter()).for_each(|news| drop(send(news)));
+        let took = 1 + u64::from(leaves) * ROUND_TRIP_NS + self.sequence.pause_ns();
+        self.due = self.due.filter(|_| !answers.is_empty()).map(|at| at + took);
+    }
+}
+
+/// Runs the requests' rounds in the order of their times, and returns all results.
+fn run(world: &mut World, requests: &mut [Request]) -> Vec<CreateResult> {
+    while let Some(next) = (requests.iter_mut())
+        .filter(|one| one.due.is_some())
+        .min_by_key(|one| one.due)
+    {
+        next.round(world);
+    }
+    let results = requests.iter().flat_map(|one| one.sequence.results());
+    results.flatten().collect()
+}
+
+#[test]
+fn local_transfers_and_payments_abroad_keep_the_order_of_their_request() {
+    for seed in 0..12 {
+        let mut world = World::of_regions(seed).with_intents();
+        let abroad = |id, amount| {
+            let there = event(2, id + 1, (1, 3), 1, F::NONE);
+            vec![event(1, id, (3, 1), amount, F::LINKED), there]
+        };
+        let local = |id, accounts, amount| vec![event(1, id, accounts, amount, F::NONE)];
+        // Account 3 has 100.
+        let chains = vec![
+            abroad(1, 60),
+            local(3, (3, 1), 60),
+            local(5, (1, 3), 30),
+            abroad(7, 70),
+            local(9, (1, 4), 1),
+        ];
+        let mut requests = [Request::new(&world, 1, 1, chains)];
+        let results = run(&mut world, &mut requests);
+        let mut expected = [Some(S::Created); 7];
+        expected[2] = Some(S::ExceedsCredits);
+        let statuses = Vec::from_iter(results.iter().map(CreateResult::transfer_status));
+        assert_eq!(statuses, expected, "seed {seed}");
+        let times = [0, 3, 4, 6].map(|at| results[at].timestamp.get());
+        assert!(times.is_sorted(), "seed {seed}: {times:?}");
+    }
+}
+
+/// Lets two regions each empty an account into which the other pays, and returns whether both do.
+fn both_regions_pay(seed: u64) -> bool {
+    let mut world = World::of_regions(seed).with_intents();
+    let mut requests = [(1, 2), (2, 1)].map(|(home, other)| {
+        let id = u128::from(home);
+        let own = event(home, id, (3, 1), 500, F::BALANCING_DEBIT | F::LINKED);
+        let chain = vec![own, event(other, id, (1, 3), 5, F::NONE)];
+        Request::new(&world, home, seed.into(), vec![chain])
+    });
+    let results = run(&mut world, &mut requests);
+    results.iter().all(CreateResult::is_created)
+}
+
+#[test]
+fn two_regions_that_wait_for_each_other_both_succeed() {
+    assert!((0..50).all(both_regions_pay));
+    plant(Some(Mutant::RegionsRestartTogether));
+    assert!(!(0..50).all(both_regions_pay));
+}
