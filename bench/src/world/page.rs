@@ -231,8 +231,7 @@ impl WorldReport {
                 "proven: every payment is whole, absent or in suspense, and debts agree".to_owned()
             }
             true => {
-                "proven: every payment is whole or absent, none is open, and debts agree"
-                    .to_owned()
+                "proven: every payment is whole or absent, none is open, and debts agree".to_owned()
             }
             false => format!("NOT PROVEN: {}", self.faults.join("; ")),
         }
