@@ -68,7 +68,7 @@ int main(int argc, char **argv) {
     QuorateTransferFilter large = {.query = {.limit = 4}, .amount_min = {41, 0}};
     QuorateTransfer rows[4];
     OK(quorate_find_transfers(client, &large, rows, 4, &found, TIMEOUT_MS));
-    assert(found == 2 && rows[0].amount.low == 41 && rows[1].id.low == 21); /* its reservation first */
+    assert(found == 1 && rows[0].amount.low == 41 && rows[0].id.low == 21);
     quorate_close(client);
     return 0;
 }

@@ -188,8 +188,7 @@ impl Restore {
             }
             Section::Undelegated => {
                 let numbers = <[U128]>::ref_from_bytes(elements).unwrap_or_default();
-                let undelegated = &mut books.transactions.undelegated;
-                undelegated.extend(numbers.iter().map(|number| number.get()));
+                (books.transactions.undelegated).extend(numbers.iter().map(|one| one.get()));
             }
             Section::Intents => self.intents.extend_from_slice(elements),
             Section::Rows => {
