@@ -24,6 +24,9 @@ pub(crate) struct Part {
     pub(crate) is_left: bool,
     /// True if the group's last answer was that another transaction holds one of the ids.
     pub(crate) is_held: bool,
+    /// True if the group is in a remote region that did not answer the request to reserve, and no
+    /// other decider can take its place.
+    pub(crate) is_silent: bool,
     pub(crate) answer: Option<Answer>,
 }
 
@@ -35,6 +38,7 @@ impl Part {
             is_abroad: across.is_some_and(|across| address::cluster(group) != across.home),
             is_left: false,
             is_held: false,
+            is_silent: false,
             answer: None,
         }
     }
@@ -66,6 +70,11 @@ impl Part {
         self.has_outcome() && !self.answer.is_some_and(|answer| answer.is_deferred())
     }
 
+    /// Returns whether the group's void blames no event, which means that no coordinator asked for it.
+    pub(crate) fn was_abandoned(&self) -> bool {
+        self.state() == Some(State::Void) && self.answer.is_some_and(|one| one.first_group <= 1)
+    }
+
     /// Returns the index in the chain of the event that an answer blames, which counts only the
     /// group's own events.
     pub(crate) fn blamed(&self, answer: &Answer) -> usize {
@@ -89,7 +98,7 @@ impl Part {
         let status = self.answer.map_or(0, |answer| answer.status.get());
         let is_known = CreateTransferStatus::from_number(status).is_some() && status < OURS;
         match status {
-            NUMBER_TAKEN => RESTARTED,
+            NUMBER_TAKEN | RESTARTED => RESTARTED,
             _ if self.is_abroad && !is_known => GIVEN_UP,
             _ => status,
         }

@@ -10,7 +10,8 @@
 //! The *gate* is the chain's first group in the client's region. A chain with intents (level 5)
 //! goes through the step `Gate` if another cluster decides, or if the chain is aborted before the
 //! gate has reserved. Such a chain starts another attempt if, and only if, the gate's record says
-//! [`RESTARTED`]. All coordinators of a request therefore agree on whether it has ended.
+//! [`RESTARTED`], or that a resolver has voided it. All coordinators of a request therefore agree on
+//! whether it has ended.
 
 mod order;
 mod questions;
@@ -251,6 +252,7 @@ impl Running {
                 status = RESTARTED;
             }
         }
+        part.is_silent = status == GIVEN_UP;
         // A restart with another decider is pointless if a region with events is unresponsive too,
         // so that failure takes precedence.
         if self.broken.is_none_or(|(_, status)| status == RESTARTED) {
@@ -307,6 +309,11 @@ impl Running {
         {
             let status = CreateTransferStatus::DebitAccountNotFound.number();
             self.broken.get_or_insert((part.first_place(), status));
+        }
+        if self.order.is_some_and(|order| order.is_last) {
+            let abroad = self.parts.iter().find(|part| part.is_abroad);
+            self.broken
+                .get_or_insert((abroad.map_or(0, Part::first_place), GIVEN_UP));
         }
         if self.across.is_some() && self.broken.is_none() && self.at_home().all(Part::is_reserved) {
             // The counters restart, because remote regions have separate retry limits.

@@ -317,6 +317,9 @@ impl Sequence {
         if let Some(restarted) = ended.first().filter(|_| self.yielding.is_empty()) {
             self.yield_from(restarted + 1);
         }
+        if ended.first() == Some(&self.first) && self.chains[self.first].restarts() >= STALLS_MAX {
+            self.window = 1;
+        }
         let before = self.first;
         while self.chains.get(self.first).is_some_and(Running::is_done) {
             self.first += 1;

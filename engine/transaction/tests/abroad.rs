@@ -109,6 +109,24 @@ fn local_transfers_and_payments_abroad_keep_the_order_of_their_request() {
     }
 }
 
+#[test]
+fn a_repeated_payment_that_a_resolver_voids_still_answers_exists() {
+    for seed in 0..12 {
+        let mut world = World::of_regions(seed).with_intents();
+        let chain = vec![
+            event(1, 1, (3, 1), 5, F::LINKED),
+            event(2, 2, (1, 3), 5, F::NONE),
+        ];
+        let [first, mut again] =
+            [1, 2].map(|client| Request::new(&world, 1, client, vec![chain.clone()]));
+        assert!(run(&mut world, &mut [first])[0].is_created());
+        again.round(&mut world);
+        world.settle().expect("the resolvers end it");
+        let status = run(&mut world, &mut [again])[0].transfer_status();
+        assert_eq!(status, Some(S::Exists), "seed {seed}");
+    }
+}
+
 /// Lets two regions each empty an account into which the other pays, and returns whether both do.
 fn both_regions_pay(seed: u64) -> bool {
     let mut world = World::of_regions(seed).with_intents();

@@ -9,9 +9,9 @@ use crate::numbers;
 use crate::part::Part;
 use crate::running::{GIVEN_UP, RESTARTED, Reason, Running, Step};
 
-/// The maximum number of attempts for one chain between regions. Without it, a remote region that
-/// keeps holding the chain's ids could cause endless restarts.
-const ATTEMPTS_MAX: u32 = 64;
+/// The number of a chain's attempts that may ask other regions. Without this limit, a remote region
+/// that keeps holding the chain's ids could cause endless restarts.
+const TRIPS_MAX: u32 = 64;
 
 /// The longest pause, in nanoseconds, before the next attempt of a chain that had to wait in
 /// another region. It is well above a round trip between continents.
@@ -33,9 +33,14 @@ pub(crate) struct Order {
     pub(crate) fingerprint: u64,
     /// The number of earlier attempts.
     pub(crate) restarts: u32,
+    /// The number of those that have asked other regions.
+    pub(crate) trips: u32,
+    /// True if other regions are not asked again. The attempt only finds out whether a local group
+    /// objects, as it does to a repeated chain, and otherwise gives the chain up.
+    pub(crate) is_last: bool,
     /// True once the attempt has sent a request. Until then its decider can still be chosen.
     pub(crate) has_begun: bool,
-    /// The part whose ids another transaction held during the previous attempt. It is reserved
+    /// The part whose ids another transaction held during an earlier attempt. It is reserved
     /// before all others, so that the chain holds nothing while it waits.
     pub(crate) contended: Option<usize>,
 }
@@ -58,15 +63,15 @@ impl Running {
         }
     }
 
-    /// Returns the next attempt, if this one ended with a restart and the limit on attempts has not
-    /// been reached.
+    /// Returns the next attempt, if the gate's record says that one follows.
     pub(crate) fn next_attempt(&self) -> Option<Self> {
-        let order = self.order?;
-        let restarts = order.restarts.saturating_add(1);
-        let is_restarted = self.is_done() && self.restarts_at(self.parts[self.gate].status());
-        if !is_restarted || !self.persists() && restarts >= ATTEMPTS_MAX {
-            return None;
-        }
+        let status = self.parts[self.gate].status();
+        let order = self
+            .order
+            .filter(|_| self.is_done() && self.restarts_at(status))?;
+        let has_asked = |part: &Part| part.is_abroad && (part.is_held || part.answer.is_some());
+        let trips = order.trips + u32::from(self.parts.iter().any(has_asked));
+        let is_silent = |part: &Part| part.is_silent;
         let mut groups = vec![0; self.parts.iter().map(|part| part.places.len()).sum()];
         for part in &self.parts {
             for place in &part.places {
@@ -78,9 +83,12 @@ impl Running {
         Some(Self {
             order: Some(Order {
                 is_blocked: false,
-                restarts,
+                restarts: order.restarts.saturating_add(1),
+                trips,
+                is_last: order.is_last || trips >= TRIPS_MAX || self.parts.iter().any(is_silent),
                 has_begun: false,
-                contended: self.parts.iter().position(contended),
+                // Another coordinator may have ended the attempt before this one saw the holder.
+                contended: self.parts.iter().position(contended).or(order.contended),
                 ..order
             }),
             ..Self::new(number, self.events.clone(), &groups, self.across)
@@ -131,15 +139,20 @@ impl Running {
         self.is_reserving() && self.order.is_some_and(|order| order.is_blocked)
     }
 
-    /// Returns whether the chain takes as many attempts as it needs. Within a cluster, an attempt
-    /// that a resolver has ended lacked nothing but time.
+    pub(crate) fn restarts(&self) -> u32 {
+        self.order.map_or(0, |order| order.restarts)
+    }
+
+    /// Returns whether the chain takes as many attempts as it needs, as it does within a cluster.
     pub(super) const fn persists(&self) -> bool {
         self.order.is_some() && self.across.is_none()
     }
 
-    /// Returns whether an attempt that is voided with this status is followed by another.
-    pub(super) const fn restarts_at(&self, status: u32) -> bool {
-        status == RESTARTED || status == GIVEN_UP && self.persists()
+    /// Returns whether an attempt that is voided with this status is followed by another. An attempt
+    /// that a resolver has ended lacked nothing but time, and may be the repetition of a posted chain.
+    fn restarts_at(&self, status: u32) -> bool {
+        let persists = self.persists() || self.parts[self.gate].was_abandoned();
+        status == RESTARTED || status == GIVEN_UP && persists
     }
 
     /// Returns whether later chains must wait until this attempt has reserved everywhere or ended.

@@ -178,6 +178,10 @@ impl Payments {
         use CreateTransferStatus as S;
         let may_reconcile = world.plan.has_backup() && !self.restored.is_empty();
         self.requests.answered(world, payer, results, may_reconcile);
+        // Such a transfer waits for all chains on its account, each of which may be failing over.
+        let exclusive = TransferFlags::BALANCING | TransferFlags::CLOSING;
+        let mut events = payments.iter().flat_map(|number| &self.all[*number].events);
+        let needs_idle_account = events.any(|(_, event)| event.flags().has(exclusive));
         for &number in payments {
             let payment = &mut self.all[number];
             let own = results
@@ -198,7 +202,7 @@ impl Payments {
                 .rfind(|asking| asking.payer == payer);
             let asking = asking.expect("the payer has sent it");
             asking.answer = Some(answer);
-            let is_late = world.now - asking.sent_at > FAILOVER_NS;
+            let is_late = world.now - asking.sent_at > FAILOVER_NS && !needs_idle_account;
             let is_untrue = answer == Answer::Refused && asking.had_happened;
             let is_quiet = world.plan.asked.faults.is_empty();
             if is_untrue && !payment.is_decision_lost && payment.lost_in.is_empty() {
