@@ -9,10 +9,11 @@ use clap::{Arg, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 use log::LevelFilter;
 
 use crate::catalogue::usage;
-use crate::choices::Output;
+use crate::choices::{Format, Output};
 use crate::failure::Failure;
 use crate::settings::given::Settings;
 use crate::settings::join_lists;
+use crate::verbs::books::{account, statement, transfer, trial_balance};
 use crate::verbs::{
     balance, bench, cert, changes, cold, completion, config, credit, doctor, examples, explain,
     format, history, import, inspect, keys, limits, man, members, proxy, reconcile, restore, start,
@@ -20,7 +21,12 @@ use crate::verbs::{
 };
 
 /// The sections of the list of subcommands: the first subcommand of each, and its heading.
-const SECTIONS: [(&str, &str); 3] = [("bench", "Try"), ("format", "Run"), ("members", "Maintain")];
+const SECTIONS: [(&str, &str); 4] = [
+    ("bench", "Try"),
+    ("account", "Use"),
+    ("format", "Run"),
+    ("members", "Maintain"),
+];
 
 const EXAMPLES: &str = "\
 Examples:
@@ -38,7 +44,8 @@ pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) verb: Verb,
 
-    /// Format of standard output: text for people, or one JSON document for programs
+    /// Format of standard output: text for people, one JSON document for programs, or CSV from the
+    /// commands account, transfer, statement and trial-balance
     #[arg(
         long,
         global = true,
@@ -47,7 +54,7 @@ pub(crate) struct Cli {
         env = "QUORATE_OUTPUT",
         help_heading = "General"
     )]
-    pub(crate) output: Output,
+    pub(crate) output: Format,
 
     /// Lowest level of the log lines on standard error: off, error, warn, info, debug or trace
     /// [default: info for start, proxy, import, members and upgrade, otherwise warn]
@@ -71,8 +78,24 @@ pub(crate) enum Verb {
     Doctor(doctor::Arguments),
     /// Print worked examples, by topic
     Examples(examples::Arguments),
-    /// Explain an error code
+    /// Explain an error code or a status of the ledger
     Explain(explain::Arguments),
+    /// Create, show and load accounts
+    Account(account::Arguments),
+    /// Make, post, void, show and load transfers and chains
+    Transfer(transfer::Arguments),
+    /// List the transfers of an account with a running balance
+    Statement(statement::Arguments),
+    /// List the balances of each ledger, and check that they add up
+    TrialBalance(trial_balance::Arguments),
+    /// Show current or past balances of accounts, or totals by period
+    Balance(balance::Arguments),
+    /// Stream the changes of the ledger as lines of JSON
+    Changes(changes::Arguments),
+    /// Copy a running TigerBeetle cluster and compare every balance
+    Import(import::Arguments),
+    /// Show and set the credit limit of an account
+    Credit(credit::Arguments),
     /// Prepare a data folder for a node
     Format(format::Arguments),
     /// Prepare a node of a new cluster from a backup, or keep a standby
@@ -85,14 +108,6 @@ pub(crate) enum Verb {
     Proxy(proxy::Arguments),
     /// Show whether a cluster is healthy, and which nodes lead
     Status(status::Arguments),
-    /// Show current or past balances of accounts, or totals by period
-    Balance(balance::Arguments),
-    /// Stream the changes of the ledger as lines of JSON
-    Changes(changes::Arguments),
-    /// Copy a running TigerBeetle cluster and compare every balance
-    Import(import::Arguments),
-    /// Show and set the credit limit of an account
-    Credit(credit::Arguments),
     /// Show how full each group's tables are, and raise their limits
     Limits(limits::Arguments),
     /// List open cross-group transactions and what they wait for

@@ -4,10 +4,28 @@
 
 use clap::ValueEnum;
 
-/// The format of standard output: text for people, or JSON for programs.
+/// The value of `--output`. Only the subcommands that print one table have CSV.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Output {
+pub(crate) enum Format {
     #[default]
+    Text,
+    Json,
+    Csv,
+}
+
+impl Format {
+    /// Returns the format of an error, which is no table.
+    pub(crate) const fn of_errors(self) -> Output {
+        match self {
+            Self::Text | Self::Csv => Output::Text,
+            Self::Json => Output::Json,
+        }
+    }
+}
+
+/// The format of standard output that every subcommand has: text for people, or JSON for programs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Output {
     Text,
     Json,
 }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use engine::{LedgerClient, LedgerClientError, Pending};
+use ledger::credit_limit::{CreditLimit, CreditLimitFilter};
 use net::client::ClientError;
 use net::refusal::Refusal;
 use net::session::SessionError;
@@ -39,6 +40,24 @@ impl<'a> Ledger<'a> {
     /// Returns the nodes' addresses as text for error messages.
     pub(crate) fn places(&self) -> String {
         self.nodes.places()
+    }
+
+    /// Returns the latest changes of an account's credit limit, newest first.
+    pub(crate) fn credit_limits(
+        &self,
+        account: u128,
+        ledger: u32,
+    ) -> Result<Vec<CreditLimit>, Failure> {
+        let filter = CreditLimitFilter {
+            account_id: account.into(),
+            // Request as many as fit. Another group may have an account with the same id, whose
+            // changes are filtered out below.
+            limit: u32::MAX.into(),
+            ..CreditLimitFilter::default()
+        };
+        let mut changes = self.ask(|client| client.credit_limits(&filter))?;
+        changes.retain(|change| change.ledger.get() == ledger);
+        Ok(changes)
     }
 
     /// Sends the request that `call` makes, and waits for its results until the timeout.

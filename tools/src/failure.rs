@@ -8,7 +8,7 @@ use serde::Serialize;
 use wal::Shortage;
 
 use crate::answer::{self, Exit, SCHEMA_VERSION};
-use crate::catalogue::{Entry, disk, environment};
+use crate::catalogue::{Entry, cluster, disk, environment};
 
 /// An error for the user, with its code, cause, location and remedies.
 #[derive(Debug, thiserror::Error)]
@@ -75,6 +75,16 @@ impl Failure {
     /// Replaces the catalogue's remedies by more specific ones.
     pub(crate) fn with_fix(mut self, fix: Vec<String>) -> Self {
         self.fix = fix;
+        self
+    }
+
+    /// Adds that a write without an answer may have been booked. `retry` says how to repeat it.
+    pub(crate) fn leaving_open(mut self, retry: &str) -> Self {
+        if std::ptr::eq(self.entry, &cluster::NOBODY_ANSWERS) {
+            self.cause += "\nthe outcome is unknown: the request may still be booked";
+            self.fix
+                .insert(0, format!("{retry}; that books nothing twice"));
+        }
         self
     }
 

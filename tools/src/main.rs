@@ -26,6 +26,8 @@ mod quantity;
 mod refusal;
 mod relay;
 mod settings;
+mod statuses;
+mod table;
 mod verbs;
 
 use std::env;
@@ -51,7 +53,7 @@ fn main() -> ExitCode {
         }
         Reading::Verb(cli) => {
             logger::install(cli.log.unwrap_or(cli.verb.usual_log()));
-            (cli.output, verbs::run(&cli.verb, cli.output))
+            (cli.output.of_errors(), verbs::run(&cli.verb, cli.output))
         }
     };
     events::flush();

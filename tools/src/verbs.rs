@@ -2,6 +2,7 @@
 
 pub(crate) mod balance;
 pub(crate) mod bench;
+pub(crate) mod books;
 pub(crate) mod cert;
 pub(crate) mod changes;
 pub(crate) mod cold;
@@ -29,17 +30,28 @@ pub(crate) mod upgrade;
 
 use crate::answer::Answer;
 use crate::arguments::Verb;
-use crate::choices::Output;
+use crate::catalogue::usage;
+use crate::choices::Format;
 use crate::failure::Failure;
 
 /// Runs the subcommand.
-pub(crate) fn run(verb: &Verb, output: Output) -> Result<Answer, Failure> {
+pub(crate) fn run(verb: &Verb, format: Format) -> Result<Answer, Failure> {
     // Most commands can hold a private key or credentials. A node without any stays open to
     // debuggers, and the engine closes it when it gets keys for its data.
     if !matches!(verb, Verb::Start(arguments) if arguments.tls.is_none()) {
         engine::keys::forbid_core_dumps();
     }
+    let output = format.of_errors();
     match verb {
+        Verb::Account(arguments) => books::account::run(arguments, format),
+        Verb::Transfer(arguments) => books::transfer::run(arguments, format),
+        Verb::Statement(arguments) => books::statement::run(arguments, format),
+        Verb::TrialBalance(arguments) => books::trial_balance::run(arguments, format),
+        _ if format == Format::Csv => {
+            let cause = "only account, transfer, statement and trial-balance print CSV";
+            let failure = Failure::new(&usage::COMMAND_LINE, cause, "--output or QUORATE_OUTPUT");
+            Err(failure.with_fix(vec!["give  --output text  or  --output json".to_owned()]))
+        }
         Verb::Balance(arguments) => balance::run(arguments, output),
         Verb::Bench(arguments) => bench::run(arguments, output),
         Verb::Cert(arguments) => cert::run(arguments, output),

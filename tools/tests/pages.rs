@@ -151,8 +151,11 @@ fn flags_named_in_prose_exist() {
         "limits",
         "restore",
         "reconcile",
+        "transfer make",
+        "transfer load",
     ];
-    let known: BTreeSet<String> = verbs.iter().flat_map(|verb| flags(&[verb])).collect();
+    let flags_of = |verb: &str| flags(&Vec::from_iter(verb.split(' ')));
+    let known: BTreeSet<String> = verbs.into_iter().flat_map(flags_of).collect();
     let others = ["docs/simulation.md", "CONTRIBUTING.md"];
     for page in pages() {
         let code = page.code().into_iter();

@@ -136,4 +136,9 @@ entries! {
         fix: ["check that --from and --from-cluster name the TigerBeetle cluster that your applications use"],
         explanation: "The source answers, but it has no account. An import would copy nothing, and its comparison of \
             the balances would prove nothing, so it does not report success. Nothing was changed in either cluster." }
+    NO_TRANSFER { code: "E4100", title: "there is no such transfer", exit: Failed,
+        fix: ["check the id; in hexadecimal it begins with 0x",
+            "quorate statement ACCOUNT  lists the transfers of an account with their ids"],
+        explanation: "No group of the cluster has a transfer with this id. A transfer that the ledger has refused is not \
+            stored, although its id may be spent. If the command that made it had no answer, repeat that command with the same id." }
 }

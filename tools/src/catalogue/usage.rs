@@ -51,4 +51,13 @@ entries! {
               "or free space on the disk, or choose another one"],
         explanation: "Each core has its own log, of at least two segments or the size given with --preallocate. Together \
             the logs may take nine tenths of the free space, because snapshots and chapters need room too. Nothing was written." }
+    FILE_REFUSED { code: "E1100", title: "the file cannot be loaded", exit: Usage,
+        fix: ["correct the lines that the message names, and check the file with --dry-run"],
+        explanation: "A file of accounts or transfers is checked as a whole before its first row is sent, so nothing was \
+            booked. Quorate guesses no amount and no id: it refuses a value that has two readings, and a long number that a \
+            spreadsheet may have rounded. The message lists up to ten faults." }
+    REPORT_TOO_LONG { code: "E1101", title: "the report would be too long", exit: Usage,
+        fix: ["ask for a shorter period, or for fewer accounts"],
+        explanation: "A statement or a trial balance is built in memory, and may have a million rows. Nothing was printed, \
+            and nothing was changed. To process more transfers than that, read them as a stream with quorate changes." }
 }

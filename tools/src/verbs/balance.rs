@@ -25,7 +25,7 @@ use crate::quantity::parse_positive_duration;
 
 mod periods;
 mod sums;
-mod times;
+pub(super) mod times;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -146,7 +146,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
 }
 
 /// Looks up the accounts and returns them in the order of `ids`. Fails if one does not exist.
-fn find(ledger: &Ledger, ids: &[u128]) -> Result<Vec<Account>, Failure> {
+pub(super) fn find(ledger: &Ledger, ids: &[u128]) -> Result<Vec<Account>, Failure> {
     const AT_ONCE: usize = 8_000;
     let mut found: Vec<Account> = Vec::new();
     for part in ids.chunks(AT_ONCE) {
@@ -241,18 +241,11 @@ fn table<const N: usize>(rows: &[[String; N]]) -> String {
     text
 }
 
-/// Parses an account id in decimal, or in hexadecimal with `0x`.
-fn parse_id(text: &str) -> Result<u128, String> {
-    let digits = text.strip_prefix("0x").or_else(|| text.strip_prefix("0X"));
-    let id = match digits {
-        // `from_str_radix` would accept a leading plus sign.
-        Some(digits) if !digits.starts_with('+') => u128::from_str_radix(digits, 16).ok(),
-        Some(_) => None,
-        None => text.parse().ok().filter(|_| !text.starts_with('+')),
-    };
-    let id = id.filter(|id| (1..u128::MAX).contains(id));
-    id.ok_or_else(|| {
-        "expected the number of an account, as in 1001, or in hexadecimal with 0x, as in 0x3e9"
+/// Parses the id of an account or a transfer.
+pub(super) fn parse_id(text: &str) -> Result<u128, String> {
+    let id = tables::numbers::whole(text).ok();
+    id.filter(|id| (1..u128::MAX).contains(id)).ok_or_else(|| {
+        "expected an id above 0, as in 1001, in hexadecimal with 0x, as in 0x3e9, or a UUID"
             .to_owned()
     })
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use engine::clock::SystemClock;
-use ledger::credit_limit::{CreditLimit, CreditLimitFilter};
+use ledger::credit_limit::CreditLimit;
 use ledger::status::{CreateResult, CreditLimitStatus};
 use serde::Serialize;
 
@@ -90,15 +90,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
 
 /// Returns the latest changes of the account's limit, newest first.
 fn changes(arguments: &Arguments, ledger: &Ledger) -> Result<Vec<CreditLimit>, Failure> {
-    let filter = CreditLimitFilter {
-        account_id: arguments.account.into(),
-        // Request as many as fit. Another group may have an account with the same id, whose changes
-        // are filtered out below.
-        limit: u32::MAX.into(),
-        ..CreditLimitFilter::default()
-    };
-    let mut changes = ledger.ask(|client| client.credit_limits(&filter))?;
-    changes.retain(|change| change.ledger.get() == arguments.ledger);
+    let mut changes = ledger.credit_limits(arguments.account, arguments.ledger)?;
     changes.truncate(arguments.count.max(1) as usize);
     Ok(changes)
 }

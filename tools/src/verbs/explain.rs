@@ -1,4 +1,4 @@
-//! `quorate explain`: prints the meaning of an error code, without a network.
+//! `quorate explain`: prints the meaning of an error code or of a status, without a network.
 
 use clap::Args;
 use serde::Serialize;
@@ -7,24 +7,38 @@ use crate::answer::{self, Answer, SCHEMA_VERSION};
 use crate::catalogue::{self, Entry, usage};
 use crate::choices::Output;
 use crate::failure::Failure;
+use crate::statuses::{self, Status};
 
 const WIDTH: usize = 88;
 
 const EXAMPLES: &str = "\
 Examples:
   quorate explain E2104
+  quorate explain exceeds_credits
   quorate explain";
 
 /// Flags of `quorate explain`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
-    /// The error code, such as E2104 [default: list all codes]
+    /// The error code, such as E2104, or the status, such as exceeds_credits [default: list all codes]
     #[arg(value_name = "CODE")]
     pub(crate) code: Option<String>,
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
+    let statuses = statuses::named(arguments.code.as_deref().unwrap_or_default());
+    if !statuses.is_empty() {
+        let document = Statuses {
+            schema_version: SCHEMA_VERSION,
+            statuses,
+        };
+        return Ok(Answer::done(answer::formatted(
+            output,
+            &document,
+            Statuses::to_text,
+        )));
+    }
     let entries: Vec<&'static Entry> = match &arguments.code {
         None => catalogue::all().collect(),
         Some(code) => vec![catalogue::find(code).ok_or_else(|| unknown(code))?],
@@ -41,11 +55,36 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
 }
 
 fn unknown(code: &str) -> Failure {
-    Failure::new(
-        &usage::UNKNOWN_CODE,
-        format!("`{code}` is not in the catalogue of this version"),
-        "quorate explain",
-    )
+    let cause = format!("`{code}` is not in the catalogue of this version");
+    let failure = Failure::new(&usage::UNKNOWN_CODE, cause, "quorate explain");
+    let distances = statuses::all().map(|one| (strsim::osa_distance(one.name, code), one.name));
+    match distances.min().filter(|(distance, _)| *distance <= 3) {
+        Some((_, name)) => failure.with_fix(vec![format!("did you mean the status {name}?")]),
+        None => failure,
+    }
+}
+
+/// The statuses with one name, which accounts, transfers and credit limits may each have.
+#[derive(Serialize)]
+struct Statuses {
+    schema_version: u32,
+    statuses: Vec<Status>,
+}
+
+impl Statuses {
+    fn to_text(&self) -> String {
+        let describe = |one: &Status| {
+            let (meaning, fix) = (
+                wrap(&one.meaning),
+                wrap(&format!("What to do: {}", one.fix)),
+            );
+            format!(
+                "{}: status {} of {}\n\n{meaning}{fix}",
+                one.name, one.number, one.of
+            )
+        };
+        Vec::from_iter(self.statuses.iter().map(describe)).join("\n")
+    }
 }
 
 fn describe(entry: &Entry) -> String {

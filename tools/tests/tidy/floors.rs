@@ -25,7 +25,7 @@ const BELOW_THE_ENGINE: [&str; 10] = [
 
 /// Each member of the workspace, with the crates that it may import (docs/architecture.md,
 /// "Crates").
-const PLAN: [(&str, &[&str]); 16] = [
+const PLAN: [(&str, &[&str]); 17] = [
     ("wal", &[]),
     ("wal/sealed", &[]),
     ("wal/cold", &["wal"]),
@@ -53,6 +53,7 @@ const PLAN: [(&str, &[&str]); 16] = [
     ("engine", &BELOW_THE_ENGINE),
     ("engine/c", &["engine/ledger", "engine"]),
     ("tools/admin", &["net", "engine"]),
+    ("tools/tables", &["engine/ledger", "engine/transaction"]),
     (
         "tools/sim",
         &[
@@ -93,6 +94,7 @@ const PLAN: [(&str, &[&str]); 16] = [
             "engine/backup",
             "engine",
             "tools/admin",
+            "tools/tables",
             "bench",
         ],
     ),

@@ -22,12 +22,10 @@ impl Times {
     pub(super) fn of(arguments: &Arguments, now: u64) -> Result<Self, Failure> {
         let usual = arguments.time_zone.clone().unwrap_or(TimeZone::UTC);
         let resolve = |flag: &str, typed: &Option<Typed>| {
-            let moment = typed.as_ref().map(|typed| typed.resolve(&usual, now));
-            moment.transpose().map_err(|cause| {
-                let fix =
-                    "give the time with the offset that you mean, as in 2026-10-25T02:30+02:00";
-                Failure::new(&usage::COMMAND_LINE, cause, flag).with_fix(vec![fix.to_owned()])
-            })
+            let moment = typed
+                .as_ref()
+                .map(|typed| moment_of(flag, typed, &usual, now));
+            moment.transpose()
         };
         let (at, from) = (
             resolve("--at", &arguments.at)?,
@@ -67,6 +65,19 @@ impl Times {
             last,
         })
     }
+}
+
+/// Returns the interval that a flag's value covers. `usual` is the zone of a time that names none.
+pub(crate) fn moment_of(
+    flag: &str,
+    typed: &Typed,
+    usual: &TimeZone,
+    now: u64,
+) -> Result<Moment, Failure> {
+    typed.resolve(usual, now).map_err(|cause| {
+        let fix = "give the time with the offset that you mean, as in 2026-10-25T02:30+02:00";
+        Failure::new(&usage::COMMAND_LINE, cause, flag).with_fix(vec![fix.to_owned()])
+    })
 }
 
 /// Returns the zone of `--time-zone`, or else that of the typed times. If those have two zones that

@@ -1,0 +1,194 @@
+//! The tables that the ledger's subcommands print as text, as JSON or as CSV.
+//!
+//! A cell is a number, a time or one of Quorate's own words, and never a user's text. A spreadsheet
+//! therefore finds no formula in the CSV.
+
+use std::fmt::{self, Display, Write};
+
+use serde::ser::{Serialize, SerializeMap, Serializer};
+use tables::fields::flag_names;
+use tables::numbers::SPREADSHEET_DIGITS;
+
+use crate::answer::{SCHEMA_VERSION, to_json};
+use crate::choices::Format;
+
+/// One value of a table.
+#[derive(Clone, Debug)]
+pub(crate) enum Cell {
+    Empty,
+    Number(u128),
+    /// The first number minus the second. JSON has it as a string, because it may need 129 bits.
+    Difference(u128, u128),
+    Word(&'static str),
+    /// The name of each bit, and the bits that are set.
+    Flags(&'static [&'static str], u16),
+    /// A time as the module `moment` displays it.
+    Time(String),
+}
+
+impl Cell {
+    pub(crate) fn of(number: impl Into<u128>) -> Self {
+        Self::Number(number.into())
+    }
+
+    /// Returns the number, or an empty cell for 0.
+    pub(crate) fn unless_zero(number: u128) -> Self {
+        if number == 0 {
+            Self::Empty
+        } else {
+            Self::Number(number)
+        }
+    }
+
+    const fn is_number(&self) -> bool {
+        matches!(self, Self::Number(_) | Self::Difference(..))
+    }
+
+    /// Puts an apostrophe before a number that a spreadsheet would round, so that it stays text.
+    fn to_csv(&self) -> String {
+        let text = self.to_string();
+        match self.is_number() && text.trim_start_matches('-').len() > SPREADSHEET_DIGITS {
+            true => format!("'{text}"),
+            false => text,
+        }
+    }
+}
+
+impl Display for Cell {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Empty => Ok(()),
+            Self::Number(number) => write!(f, "{number}"),
+            Self::Difference(one, other) if one < other => write!(f, "-{}", other - one),
+            Self::Difference(one, other) => write!(f, "{}", one - other),
+            Self::Word(word) => f.write_str(word),
+            Self::Flags(all, bits) => {
+                f.write_str(&Vec::from_iter(flag_names(all, *bits)).join(" "))
+            }
+            Self::Time(time) => f.write_str(time),
+        }
+    }
+}
+
+impl Serialize for Cell {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Empty => serializer.serialize_none(),
+            Self::Number(number) => serializer.serialize_u128(*number),
+            Self::Flags(all, bits) => serializer.collect_seq(flag_names(all, *bits)),
+            _ => serializer.collect_str(self),
+        }
+    }
+}
+
+/// Rows of cells under named columns. In JSON it is a list of objects.
+#[derive(Debug)]
+pub(crate) struct Table {
+    columns: &'static [&'static str],
+    /// The number of leading columns that the text shows. JSON and CSV have all.
+    shown: usize,
+    cells: Vec<Cell>,
+}
+
+impl Table {
+    pub(crate) const fn new(columns: &'static [&'static str]) -> Self {
+        Self {
+            columns,
+            shown: columns.len(),
+            cells: Vec::new(),
+        }
+    }
+
+    /// Leaves all but the first columns out of the text, so that it fits a terminal.
+    pub(crate) const fn showing(mut self, shown: usize) -> Self {
+        self.shown = shown;
+        self
+    }
+
+    pub(crate) fn push<const N: usize>(&mut self, row: [Cell; N]) {
+        assert_eq!(N, self.columns.len(), "a row has a cell for each column");
+        self.cells.extend(row);
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.rows().len()
+    }
+
+    fn rows(&self) -> std::slice::Chunks<'_, Cell> {
+        self.cells.chunks(self.columns.len())
+    }
+
+    /// Formats the table. In JSON, it is the member `name` of the document.
+    pub(crate) fn format(&self, format: Format, name: &'static str) -> String {
+        match format {
+            Format::Text => self.to_text(),
+            Format::Json => document(&[(name, self)]),
+            Format::Csv => self.to_csv(),
+        }
+    }
+
+    /// Aligns the columns of numbers right, and the others left.
+    pub(crate) fn to_text(&self) -> String {
+        let column = |at: usize| self.rows().map(move |row| &row[at]);
+        let layout = |at: usize| {
+            let widths = column(at).map(|cell| cell.to_string().len());
+            let width = widths.fold(self.columns[at].len(), usize::max);
+            (width, column(at).any(Cell::is_number))
+        };
+        let (layouts, mut text) = (Vec::from_iter((0..self.shown).map(layout)), String::new());
+        let header = Vec::from_iter(self.columns.iter().map(|name| name.replace('_', " ")));
+        let rows = self
+            .rows()
+            .map(|row| Vec::from_iter(row.iter().map(Cell::to_string)));
+        for row in [header].into_iter().chain(rows) {
+            for (cell, &(width, is_number)) in row.iter().zip(&layouts) {
+                _ = match is_number {
+                    true => write!(text, "{cell:>width$}  "),
+                    false => write!(text, "{cell:<width$}  "),
+                };
+            }
+            text.truncate(text.trim_end().len());
+            text.push('\n');
+        }
+        text
+    }
+
+    pub(crate) fn to_csv(&self) -> String {
+        let lines = self
+            .rows()
+            .map(|row| Vec::from_iter(row.iter().map(Cell::to_csv)).join(","));
+        let lines = [self.columns.join(",")].into_iter().chain(lines);
+        lines.map(|line| line + "\n").collect()
+    }
+}
+
+/// A row with the names of its columns.
+struct Row<'a>(&'static [&'static str], &'a [Cell]);
+
+impl Serialize for Row<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.0.iter().zip(self.1))
+    }
+}
+
+impl Serialize for Table {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.rows().map(|row| Row(self.columns, row)))
+    }
+}
+
+/// Returns a JSON document with these tables as its members.
+pub(crate) fn document(tables: &[(&'static str, &Table)]) -> String {
+    struct Document<'a>(&'a [(&'static str, &'a Table)]);
+
+    impl Serialize for Document<'_> {
+        fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+            let mut map = serializer.serialize_map(None)?;
+            map.serialize_entry("schema_version", &SCHEMA_VERSION)?;
+            (self.0.iter()).try_for_each(|(name, table)| map.serialize_entry(name, table))?;
+            map.end()
+        }
+    }
+
+    to_json(&Document(tables))
+}

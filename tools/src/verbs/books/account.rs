@@ -1,0 +1,159 @@
+//! `quorate account` creates, shows and loads accounts.
+
+use clap::{Args, Subcommand};
+use ledger::account::{Account, AccountFlags};
+use tables::fields::{self, Event};
+
+use super::{Connection, UserData, booking, for_clap, load};
+use crate::answer::Answer;
+use crate::choices::Format;
+use crate::client::Ledger;
+use crate::failure::Failure;
+use crate::moment::display_instant;
+use crate::table::{Cell, Table};
+use crate::verbs::balance::{find, parse_id};
+
+const EXAMPLES: &str = "\
+Examples:
+  quorate account create 1 --ledger 978 --addresses 127.0.0.1:4000
+  quorate account create 2 3 --ledger 978 --flags debits_must_not_exceed_credits
+  quorate account show 1 2 3 --output csv
+  quorate account load accounts.csv --dry-run
+
+QUORATE_ADDRESSES saves typing --addresses. A balance is the posted credits minus the posted \
+debits, in the ledger's smallest unit.";
+
+const COLUMNS: [&str; 14] = [
+    "id",
+    "ledger",
+    "code",
+    "balance",
+    "debits_pending",
+    "credits_pending",
+    "credit_limit",
+    "flags",
+    "debits_posted",
+    "credits_posted",
+    "user_data_128",
+    "user_data_64",
+    "user_data_32",
+    "time",
+];
+
+/// Flags of `quorate account`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Arguments {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+enum Action {
+    /// Create accounts
+    Create(Create),
+    /// Show accounts with their balance, flags and credit limit
+    Show(Show),
+    /// Create the accounts of a file; a second load creates only what is missing
+    Load(load::Arguments),
+}
+
+#[derive(Clone, Debug, Args)]
+struct Create {
+    /// Ids of the new accounts: in decimal, in hexadecimal with 0x, or as UUIDs
+    #[arg(value_name = "ID", required = true, num_args = 1..=1_000, value_parser = parse_id)]
+    ids: Vec<u128>,
+
+    /// Ledger of the accounts, such as 978 for euros; money moves only within a ledger
+    #[arg(long, value_name = "LEDGER")]
+    ledger: u32,
+
+    /// Your number for the kind of account
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    code: u16,
+
+    /// Flags, separated by commas: debits_must_not_exceed_credits, credits_must_not_exceed_debits,
+    /// history or closed
+    #[arg(long, value_name = "NAMES", default_value = "none", value_parser = parse_flags)]
+    flags: u16,
+
+    #[command(flatten)]
+    user_data: UserData,
+
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Clone, Debug, Args)]
+struct Show {
+    /// Ids of the accounts
+    #[arg(value_name = "ID", required = true, value_parser = parse_id)]
+    ids: Vec<u128>,
+
+    #[command(flatten)]
+    connection: Connection,
+}
+
+pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failure> {
+    match &arguments.action {
+        Action::Create(arguments) => create(arguments, format),
+        Action::Show(arguments) => show(arguments, format),
+        Action::Load(arguments) => load::run::<Account>(arguments, format),
+    }
+}
+
+fn create(arguments: &Create, format: Format) -> Result<Answer, Failure> {
+    let account = |id: &u128| Account {
+        flags: arguments.flags.into(),
+        user_data_128: arguments.user_data.user_data_128.into(),
+        user_data_64: arguments.user_data.user_data_64.into(),
+        user_data_32: arguments.user_data.user_data_32.into(),
+        ..Account::new(*id, arguments.ledger, arguments.code)
+    };
+    let accounts = Vec::from_iter(arguments.ids.iter().map(account));
+    let ledger = arguments.connection.open()?;
+    booking::book(&ledger, &accounts, format, "run the same command again")
+}
+
+fn show(arguments: &Show, format: Format) -> Result<Answer, Failure> {
+    let (ledger, mut table) = (
+        arguments.connection.open()?,
+        Table::new(&COLUMNS).showing(8),
+    );
+    for account in find(&ledger, &arguments.ids)? {
+        table.push([
+            Cell::of(account.id.get()),
+            Cell::of(account.ledger.get()),
+            Cell::of(account.code.get()),
+            Cell::Difference(account.credits_posted.get(), account.debits_posted.get()),
+            Cell::of(account.debits_pending.get()),
+            Cell::of(account.credits_pending.get()),
+            credit_limit(&ledger, &account)?,
+            Cell::Flags(Account::FLAGS, account.flags.get()),
+            Cell::of(account.debits_posted.get()),
+            Cell::of(account.credits_posted.get()),
+            Cell::of(account.user_data_128.get()),
+            Cell::of(account.user_data_64.get()),
+            Cell::of(account.user_data_32.get()),
+            Cell::Time(display_instant(account.timestamp.get())),
+        ]);
+    }
+    Ok(Answer::done(table.format(format, "accounts")))
+}
+
+/// Returns the amount by which an account may be overdrawn, or an empty cell if it has no limit.
+fn credit_limit(ledger: &Ledger, account: &Account) -> Result<Cell, Failure> {
+    let limited =
+        AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS | AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS;
+    if !account.flags().has(limited) {
+        return Ok(Cell::Empty);
+    }
+    let changes = ledger.credit_limits(account.id.get(), account.ledger.get())?;
+    Ok(Cell::of(
+        changes.first().map_or(0, |change| change.amount.get()),
+    ))
+}
+
+fn parse_flags(text: &str) -> Result<u16, String> {
+    fields::flags::<Account>(text).map_err(for_clap)
+}

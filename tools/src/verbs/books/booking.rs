@@ -1,0 +1,222 @@
+//! Sends accounts or transfers, and tells from the results what has become of each chain.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use engine::{LedgerClient, LedgerClientError, Pending};
+use ledger::account::Account;
+use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus};
+use ledger::transfer::{Transfer, TransferFlags};
+use tables::events::chains;
+use tables::fields::Event;
+use zerocopy::{KnownLayout, Unaligned};
+
+use crate::answer::{Answer, Exit};
+use crate::choices::Format;
+use crate::client::Ledger;
+use crate::failure::Failure;
+use crate::statuses;
+use crate::table::{Cell, Table};
+use crate::verbs::explain::wrap;
+
+type Call<R> = Result<Pending<R>, LedgerClientError>;
+
+/// An account or a transfer, with the calls that concern it.
+pub(super) trait Booked: Event + KnownLayout + Unaligned {
+    /// The plural that names these events in documents and in the manual.
+    const NAME: &'static str;
+
+    fn create(client: &LedgerClient, events: &[Self]) -> Call<CreateResult>;
+
+    fn lookup(client: &LedgerClient, ids: &[u128]) -> Call<Self>;
+
+    fn status(result: &CreateResult) -> Option<&'static str>;
+
+    /// Returns the amount, if the event states exactly what it moves or reserves.
+    fn stated_amount(&self) -> Option<u128>;
+
+    /// Returns whether this event could have been stored as `stored`.
+    fn agrees_with(&self, stored: &Self) -> bool;
+}
+
+impl Booked for Account {
+    const NAME: &'static str = "accounts";
+
+    fn create(client: &LedgerClient, events: &[Self]) -> Call<CreateResult> {
+        client.create_accounts(events)
+    }
+
+    fn lookup(client: &LedgerClient, ids: &[u128]) -> Call<Self> {
+        client.lookup_accounts(ids)
+    }
+
+    fn status(result: &CreateResult) -> Option<&'static str> {
+        CreateAccountStatus::from_number(result.status.get()).map(CreateAccountStatus::name)
+    }
+
+    fn stated_amount(&self) -> Option<u128> {
+        None
+    }
+
+    fn agrees_with(&self, stored: &Self) -> bool {
+        let fields = |one: &Self| {
+            let flags = one.flags().without(ledger::account::AccountFlags::CLOSED).0;
+            (
+                one.ledger,
+                one.code,
+                flags,
+                one.user_data_128,
+                one.user_data_64,
+                one.user_data_32,
+            )
+        };
+        fields(self) == fields(stored)
+    }
+}
+
+impl Booked for Transfer {
+    const NAME: &'static str = "transfers";
+
+    fn create(client: &LedgerClient, events: &[Self]) -> Call<CreateResult> {
+        client.create_transfers(events)
+    }
+
+    fn lookup(client: &LedgerClient, ids: &[u128]) -> Call<Self> {
+        client.lookup_transfers(ids)
+    }
+
+    fn status(result: &CreateResult) -> Option<&'static str> {
+        result.transfer_status().map(CreateTransferStatus::name)
+    }
+
+    fn stated_amount(&self) -> Option<u128> {
+        let is_open = self
+            .flags()
+            .has(TransferFlags::BALANCING | TransferFlags::RESOLVING);
+        (!is_open).then_some(self.amount.get())
+    }
+
+    fn agrees_with(&self, stored: &Self) -> bool {
+        // A post or a void takes its other fields from the pending transfer.
+        if self.flags().has(TransferFlags::RESOLVING) {
+            let has_amount = [0, u128::MAX, stored.amount.get()].contains(&self.amount.get());
+            return has_amount
+                && (self.flags, self.pending_id) == (stored.flags, stored.pending_id);
+        }
+        let amount = self
+            .stated_amount()
+            .map_or(stored.amount.min(self.amount), Into::into);
+        let timestamp = stored.timestamp;
+        *stored
+            == Self {
+                amount,
+                timestamp,
+                ..*self
+            }
+    }
+}
+
+/// The status of an event whose chain begins like a stored one, but which is not stored like this.
+const CHAIN_DIFFERS: &str = "exists_with_different_chain";
+
+/// What has become of a chain.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Created,
+    Exists,
+    /// The index of the event that failed, and its status.
+    Refused(usize, &'static str),
+}
+
+/// Sends one request, and returns the range and the outcome of each chain.
+///
+/// The ledger checks only the first event of a repeated chain. The others are compared here, so that
+/// an edited row does not pass for booked.
+pub(super) fn send<T: Booked>(
+    ledger: &Ledger,
+    events: &[T],
+) -> Result<Vec<(Range<usize>, Outcome)>, Failure> {
+    let results = ledger.ask(|client| T::create(client, events))?;
+    let status = |at: usize| T::status(&results[at]).unwrap_or("unknown_status");
+    let outcome = |chain: Range<usize>| {
+        let cause = chain
+            .clone()
+            .find(|at| status(*at) != "linked_event_failed");
+        let outcome = match cause.map(|at| (at, status(at))) {
+            Some((_, "created")) => Outcome::Created,
+            Some((at, "exists")) if at == chain.start => Outcome::Exists,
+            Some((at, status)) => Outcome::Refused(at, status),
+            None => Outcome::Refused(chain.start, status(chain.start)),
+        };
+        (chain, outcome)
+    };
+    let mut outcomes = Vec::from_iter(chains(events).map(outcome));
+    let repeated = outcomes
+        .iter()
+        .filter(|(_, outcome)| *outcome == Outcome::Exists);
+    let unchecked = repeated.flat_map(|(chain, _)| chain.clone().skip(1));
+    let ids = Vec::from_iter(unchecked.map(|at| events[at].id()));
+    if ids.is_empty() {
+        return Ok(outcomes);
+    }
+    let stored = ledger.ask(|client| T::lookup(client, &ids))?;
+    let stored = BTreeMap::from_iter(stored.into_iter().map(|one| (one.id(), one)));
+    let agrees = |event: &T| {
+        stored
+            .get(&event.id())
+            .is_some_and(|one| event.agrees_with(one))
+    };
+    for (chain, outcome) in outcomes
+        .iter_mut()
+        .filter(|(_, outcome)| *outcome == Outcome::Exists)
+    {
+        if let Some(at) = chain.clone().skip(1).find(|at| !agrees(&events[*at])) {
+            *outcome = Outcome::Refused(at, CHAIN_DIFFERS);
+        }
+    }
+    Ok(outcomes)
+}
+
+/// Returns a paragraph that says what a status means and what to do about it.
+pub(super) fn explained<T: Booked>(name: &str) -> String {
+    let status = statuses::named(name)
+        .into_iter()
+        .find(|one| one.of == T::NAME);
+    let text = match status {
+        Some(status) => format!("{} {}", status.meaning, status.fix),
+        None if name == CHAIN_DIFFERS => "The chain's first event was booked before, but not with this one. Nothing was changed. Give a new chain new ids.".to_owned(),
+        None => "This version does not know the status.".to_owned(),
+    };
+    format!("\n{}", wrap(&format!("{name}: {text}")))
+}
+
+/// Sends the events of a command line, and returns the status of each. The exit code is 1 if one is
+/// refused. `retry` says how to send the same events again.
+pub(super) fn book<T: Booked>(
+    ledger: &Ledger,
+    events: &[T],
+    format: Format,
+    retry: &str,
+) -> Result<Answer, Failure> {
+    let outcomes = send(ledger, events).map_err(|failure| failure.leaving_open(retry))?;
+    let (mut table, mut refusal) = (Table::new(&["id", "status"]), None);
+    for (chain, outcome) in outcomes {
+        for at in chain {
+            let status = match outcome {
+                Outcome::Created => "created",
+                Outcome::Exists => "exists",
+                Outcome::Refused(failed, status) if failed == at => *refusal.insert(status),
+                Outcome::Refused(..) => "linked_event_failed",
+            };
+            table.push([Cell::of(events[at].id()), Cell::Word(status)]);
+        }
+    }
+    let mut text = table.format(format, T::NAME);
+    text.extend(
+        refusal
+            .filter(|_| format == Format::Text)
+            .map(explained::<T>),
+    );
+    let exit = refusal.map_or(Exit::Done, |_| Exit::Failed);
+    Ok(Answer { text, exit })
+}

@@ -1,0 +1,213 @@
+//! `quorate account load` and `quorate transfer load` book the rows of a file, in its order.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use indicatif::{ProgressBar, ProgressStyle};
+use tables::events::{Events, Options};
+use tables::fault::Fault;
+
+use super::booking::{self, Booked, Outcome};
+use super::{Amounts, Connection};
+use crate::answer::{Answer, Exit};
+use crate::catalogue::usage;
+use crate::choices::Format;
+use crate::failure::Failure;
+use crate::table::{self, Cell, Table};
+
+/// The size limit of a file, which is read into memory. It holds about twenty million transfers.
+const FILE_BYTES_MAX: u64 = 2 << 30;
+
+/// Flags of both `load` commands.
+#[derive(Clone, Debug, Args)]
+pub(super) struct Arguments {
+    /// File with CSV or JSON lines, or - for standard input
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+
+    /// Only check the file and print its totals, without asking a cluster
+    #[arg(long)]
+    dry_run: bool,
+
+    /// Ledger of the rows that name none
+    #[arg(long, value_name = "LEDGER")]
+    ledger: Option<u32>,
+
+    /// Code of the rows that name none
+    #[arg(long, value_name = "N")]
+    code: Option<u16>,
+
+    /// Columns to leave out, separated by commas; any other unknown column is refused
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    ignore: Vec<String>,
+
+    /// Accept long numbers that look as if a spreadsheet had rounded them
+    #[arg(long)]
+    exact: bool,
+
+    #[command(flatten)]
+    amounts: Amounts,
+
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// The control totals of one ledger's rows.
+#[derive(Default)]
+struct Totals {
+    rows: u64,
+    /// The sum of the stated amounts, unless there is none. It stops at the largest number.
+    amount: Option<u128>,
+    created: u64,
+    existed: u64,
+    refused: u64,
+}
+
+/// The totals by ledger, and the events that the ledger has refused.
+struct Report {
+    ledgers: BTreeMap<u32, Totals>,
+    refused: Table,
+    statuses: BTreeSet<&'static str>,
+}
+
+pub(super) fn run<T: Booked>(arguments: &Arguments, format: Format) -> Result<Answer, Failure> {
+    let events = read::<T>(arguments)?;
+    let mut report = Report {
+        ledgers: BTreeMap::new(),
+        refused: Table::new(&["line", "id", "status"]),
+        statuses: BTreeSet::new(),
+    };
+    for event in &events.all {
+        let totals = report.ledgers.entry(event.ledger()).or_default();
+        totals.rows += 1;
+        if let Some(amount) = event.stated_amount() {
+            totals.amount = Some(amount.saturating_add(totals.amount.unwrap_or(0)));
+        }
+    }
+    if !arguments.dry_run {
+        send(arguments, &events, &mut report)?;
+    }
+    let (totals, refused) = (report.totals(arguments.dry_run), &report.refused);
+    let text = match format {
+        Format::Json => table::document(&[("ledgers", &totals), ("refused", refused)]),
+        Format::Csv if arguments.dry_run => totals.to_csv(),
+        Format::Csv => refused.to_csv(),
+        Format::Text if arguments.dry_run => {
+            totals.to_text() + "\nThe file is valid. Nothing was sent.\n"
+        }
+        Format::Text if report.statuses.is_empty() => totals.to_text(),
+        Format::Text => {
+            let explained = report
+                .statuses
+                .iter()
+                .map(|name| booking::explained::<T>(name));
+            format!(
+                "{}{}\n{}",
+                refused.to_text(),
+                String::from_iter(explained),
+                totals.to_text()
+            )
+        }
+    };
+    let exit = if report.statuses.is_empty() {
+        Exit::Done
+    } else {
+        Exit::Failed
+    };
+    Ok(Answer { text, exit })
+}
+
+fn read<T: Booked>(arguments: &Arguments) -> Result<Events<T>, Failure> {
+    let (path, name) = match arguments.file.to_str() {
+        Some("-") => (Path::new("/dev/stdin"), "standard input".to_owned()),
+        _ => (&*arguments.file, arguments.file.display().to_string()),
+    };
+    let bytes = wal::whole_file::read(path, FILE_BYTES_MAX).map_err(|error| {
+        let fix = "check the path and its permissions, and split a file of more than 2 GiB";
+        Failure::new(&usage::FILE_REFUSED, error.to_string(), &*name).with_fix(vec![fix.to_owned()])
+    })?;
+    let mut options = Options::default();
+    (options.ledger, options.code) = (arguments.ledger, arguments.code);
+    (options.notation, options.is_exact) = (arguments.amounts.notation(), arguments.exact);
+    options.ignored.clone_from(&arguments.ignore);
+    tables::read(&bytes, &options).map_err(|faults| refusal(&faults, &name))
+}
+
+fn refusal(faults: &[Fault], file: &str) -> Failure {
+    let cause = |fault: &Fault| match (fault.line, fault.column) {
+        (Some(line), Some(column)) => format!("line {line}, column {column}: {}", fault.cause),
+        (Some(line), None) => format!("line {line}: {}", fault.cause),
+        (None, _) => fault.cause.clone(),
+    };
+    let mut fixes = Vec::new();
+    for fault in faults {
+        if !fixes.contains(&fault.fix) {
+            fixes.push(fault.fix.clone());
+        }
+    }
+    let causes = Vec::from_iter(faults.iter().map(cause)).join("\n");
+    Failure::new(&usage::FILE_REFUSED, causes, file).with_fix(fixes)
+}
+
+/// Sends one request at a time, because a row may depend on any earlier one.
+fn send<T: Booked>(
+    arguments: &Arguments,
+    events: &Events<T>,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let ledger = arguments.connection.open()?;
+    let style =
+        ProgressStyle::with_template("{bar:40} {human_pos} of {human_len} rows, {eta} left");
+    let bar =
+        ProgressBar::new(events.all.len() as u64).with_style(style.expect("a valid template"));
+    for batch in events.batches() {
+        let (rows, lines) = (&events.all[batch.clone()], &events.lines[batch]);
+        let outcomes = booking::send(&ledger, rows).map_err(|failure| {
+            bar.finish_and_clear();
+            let first = lines[0];
+            failure.leaving_open(&format!(
+                "the load has reached line {first}; run the same command again"
+            ))
+        })?;
+        for (chain, outcome) in outcomes {
+            for event in &rows[chain] {
+                let totals = report.ledgers.entry(event.ledger()).or_default();
+                match outcome {
+                    Outcome::Created => totals.created += 1,
+                    Outcome::Exists => totals.existed += 1,
+                    Outcome::Refused(..) => totals.refused += 1,
+                }
+            }
+            if let Outcome::Refused(at, status) = outcome {
+                report.refused.push([
+                    Cell::of(lines[at] as u64),
+                    Cell::of(rows[at].id()),
+                    Cell::Word(status),
+                ]);
+                report.statuses.insert(status);
+            }
+        }
+        bar.inc(rows.len() as u64);
+    }
+    bar.finish_and_clear();
+    Ok(())
+}
+
+impl Report {
+    fn totals(&self, is_dry: bool) -> Table {
+        let table = Table::new(&["ledger", "rows", "amount", "created", "existed", "refused"]);
+        let mut table = table.showing(if is_dry { 3 } else { 6 });
+        for (ledger, totals) in &self.ledgers {
+            table.push([
+                Cell::unless_zero((*ledger).into()),
+                Cell::of(totals.rows),
+                totals.amount.map_or(Cell::Empty, Cell::Number),
+                Cell::of(totals.created),
+                Cell::of(totals.existed),
+                Cell::of(totals.refused),
+            ]);
+        }
+        table
+    }
+}

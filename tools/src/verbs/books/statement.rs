@@ -1,0 +1,196 @@
+//! `quorate statement` lists the transfers of an account with a running balance.
+
+use clap::Args;
+use ledger::account::Account;
+use ledger::filter::AccountFilter;
+use ledger::period::{BalanceAt, Moment};
+use ledger::transfer::{Transfer, TransferFlags};
+use zerocopy::FromZeros;
+
+use super::{Connection, ROWS_MAX, Zone, too_many_rows};
+use crate::answer::Answer;
+use crate::catalogue::usage;
+use crate::choices::Format;
+use crate::client::Ledger;
+use crate::failure::Failure;
+use crate::moment::{Typed, display_local, parse_moment};
+use crate::table::{Cell, Table};
+use crate::verbs::balance::{find, parse_id};
+
+const EXAMPLES: &str = "\
+Examples:
+  quorate statement 2 --addresses 127.0.0.1:4000
+  quorate statement 2 --from 2026-06 --to 2026-06 --time-zone Europe/Berlin --output csv
+
+The balance is the posted credits minus the posted debits. A pending transfer or its void shows its \
+amount as reserved, and does not change the balance.";
+
+const COLUMNS: [&str; 9] = [
+    "time",
+    "type",
+    "transfer",
+    "counterparty",
+    "code",
+    "debit",
+    "credit",
+    "reserved",
+    "balance",
+];
+/// The number of transfers that one request asks for.
+const PAGE: u32 = 8_000;
+
+/// Flags of `quorate statement`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Arguments {
+    /// Id of the account
+    #[arg(value_name = "ACCOUNT", value_parser = parse_id)]
+    account: u128,
+
+    /// Begin at this time, or with this day or month [default: the first transfer]
+    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    from: Option<Typed>,
+
+    /// End with this time, day or month [default: now]
+    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    to: Option<Typed>,
+
+    /// End just before this time
+    #[arg(long, value_name = "TIME", value_parser = parse_moment, conflicts_with = "to")]
+    before: Option<Typed>,
+
+    #[command(flatten)]
+    zone: Zone,
+
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// A statement with the posted sums after its last row.
+struct Statement<'a> {
+    account: &'a Account,
+    zone: &'a Zone,
+    table: Table,
+    debits: u128,
+    credits: u128,
+}
+
+pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failure> {
+    let (first, last) = period(arguments)?;
+    let ledger = arguments.connection.open()?;
+    let account = &find(&ledger, &[arguments.account])?[0];
+    // Without this end, the statement of a busy account would never catch up.
+    let newest = balance_at(&ledger, account, 0)?.map_or(0, |now| now.changed.get());
+    let opening = match first > account.timestamp.get() {
+        true => balance_at(&ledger, account, (first - 1).min(newest))?,
+        false => None,
+    };
+    let mut statement = Statement {
+        account,
+        zone: &arguments.zone,
+        table: Table::new(&COLUMNS),
+        debits: opening.map_or(0, |one| one.debits_posted.get()),
+        credits: opening.map_or(0, |one| one.credits_posted.get()),
+    };
+    statement.open(first.max(account.timestamp.get().min(last)));
+    let mut filter = AccountFilter::new_zeroed();
+    (filter.account_id, filter.limit) = (account.id, PAGE.into());
+    filter
+        .flags
+        .set(AccountFilter::DEBITS | AccountFilter::CREDITS);
+    (filter.timestamp_min, filter.timestamp_max) = (first.max(1).into(), last.min(newest).into());
+    while filter.timestamp_min <= filter.timestamp_max {
+        let page = ledger.ask(|client| client.account_transfers(&filter))?;
+        let Some(end) = page.last() else { break };
+        filter.timestamp_min = end.timestamp + 1;
+        // Another group may have an account with the same id.
+        (page.iter().filter(|one| one.ledger == account.ledger)).for_each(|one| statement.add(one));
+        if statement.table.len() > ROWS_MAX {
+            return Err(too_many_rows(
+                "choose a shorter period with --from and --to",
+            ));
+        }
+    }
+    Ok(Answer::done(statement.table.format(format, "lines")))
+}
+
+/// Returns the first and the last timestamp of the statement.
+fn period(arguments: &Arguments) -> Result<(u64, u64), Failure> {
+    let zone = &arguments.zone;
+    let first = zone
+        .resolve("--from", arguments.from.as_ref())?
+        .map_or(0, |from| from.first);
+    let to = zone
+        .resolve("--to", arguments.to.as_ref())?
+        .map(|to| to.last);
+    let before = zone.resolve("--before", arguments.before.as_ref())?;
+    let last = to.or(before.map(|before| before.first.saturating_sub(1)));
+    match last.filter(|last| *last < first) {
+        None => Ok((first, last.unwrap_or(u64::MAX))),
+        Some(_) => Err(Failure::new(
+            &usage::VALUES_CONTRADICT,
+            "the period ends before it begins",
+            "--from",
+        )),
+    }
+}
+
+/// Returns an account's balances at a time, or its current ones for the time 0.
+fn balance_at(ledger: &Ledger, account: &Account, time: u64) -> Result<Option<BalanceAt>, Failure> {
+    let moment = Moment {
+        account_id: account.id,
+        timestamp: time.into(),
+        reserved: 0.into(),
+    };
+    Ok(ledger
+        .ask(|client| client.balances_at(&[moment]))?
+        .first()
+        .copied())
+}
+
+impl Statement<'_> {
+    fn open(&mut self, time: u64) {
+        let mut row = [const { Cell::Empty }; COLUMNS.len()];
+        row[0] = Cell::Time(display_local(time, &self.zone.time_zone));
+        row[1] = Cell::Word("opening");
+        row[COLUMNS.len() - 1] = Cell::Difference(self.credits, self.debits);
+        self.table.push(row);
+    }
+
+    fn add(&mut self, transfer: &Transfer) {
+        let (flags, amount) = (transfer.flags(), transfer.amount.get());
+        let is_debit = transfer.debit_account_id == self.account.id;
+        let (kind, moves) = match flags {
+            _ if flags.has(TransferFlags::PENDING) => ("pending", false),
+            _ if flags.has(TransferFlags::VOID_PENDING_TRANSFER) => ("void", false),
+            _ if flags.has(TransferFlags::POST_PENDING_TRANSFER) => ("post", true),
+            _ => ("transfer", true),
+        };
+        let (sum, other) = match is_debit {
+            true => (&mut self.debits, transfer.credit_account_id),
+            false => (&mut self.credits, transfer.debit_account_id),
+        };
+        *sum += if moves { amount } else { 0 };
+        let amount_if = |applies: bool| {
+            if applies {
+                Cell::Number(amount)
+            } else {
+                Cell::Empty
+            }
+        };
+        self.table.push([
+            Cell::Time(display_local(
+                transfer.timestamp.get(),
+                &self.zone.time_zone,
+            )),
+            Cell::Word(kind),
+            Cell::of(transfer.id.get()),
+            Cell::of(other.get()),
+            Cell::of(transfer.code.get()),
+            amount_if(moves && is_debit),
+            amount_if(moves && !is_debit),
+            amount_if(!moves),
+            Cell::Difference(self.credits, self.debits),
+        ]);
+    }
+}

@@ -1,0 +1,331 @@
+//! `quorate transfer` makes, posts, voids, shows and loads transfers and chains.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use engine::clock::SystemClock;
+use ledger::transfer::{Transfer, TransferFlags};
+use ring::rand::{SecureRandom, SystemRandom};
+use tables::fields::{self, Event};
+
+use super::{Amounts, Connection, UserData, booking, for_clap, load};
+use crate::answer::Answer;
+use crate::catalogue::{cluster, usage};
+use crate::choices::Format;
+use crate::failure::Failure;
+use crate::moment::display_instant;
+use crate::quantity::parse_positive_duration;
+use crate::table::{Cell, Table};
+use crate::verbs::balance::{find, parse_id};
+
+const EXAMPLES: &str = "\
+Examples:
+  quorate transfer make --debit 1 --credit 2 --amount 1250 --addresses 127.0.0.1:4000
+  quorate transfer make --debit 2 --credit 3 --amount 12.50 --decimals 2 --pending --expires 1h --id 7
+  quorate transfer post 7 --amount 1000
+  quorate transfer chain 2:4:1000 7:6:1100
+  quorate transfer load payments.csv --ledger 978 --code 1
+
+QUORATE_ADDRESSES saves typing --addresses. A command with --id can be repeated safely, and books \
+nothing twice. The exit code is 1 if the ledger refuses a transfer.";
+
+const COLUMNS: [&str; 13] = [
+    "id",
+    "debit_account_id",
+    "credit_account_id",
+    "amount",
+    "ledger",
+    "code",
+    "flags",
+    "time",
+    "pending_id",
+    "timeout",
+    "user_data_128",
+    "user_data_64",
+    "user_data_32",
+];
+/// The number of legs that a command line may have. Their ids follow each other.
+const LEGS_MAX: usize = 1_000;
+
+/// Flags of `quorate transfer`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Arguments {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+enum Action {
+    /// Move or reserve an amount between two accounts
+    Make {
+        /// Id of the account that pays
+        #[arg(long, value_name = "ACCOUNT", value_parser = parse_id)]
+        debit: u128,
+        /// Id of the account that is paid
+        #[arg(long, value_name = "ACCOUNT", value_parser = parse_id)]
+        credit: u128,
+        /// The amount, or max with a balancing flag
+        #[arg(long, value_name = "AMOUNT", allow_negative_numbers = true)]
+        amount: String,
+        #[command(flatten)]
+        terms: Terms,
+    },
+    /// Make several transfers, of which all succeed or none, in any ledgers
+    Chain {
+        /// The transfers, in order; their ids count up from --id
+        #[arg(value_name = "DEBIT:CREDIT:AMOUNT", required = true, num_args = 1..=LEGS_MAX, value_parser = parse_leg)]
+        legs: Vec<Leg>,
+        #[command(flatten)]
+        terms: Terms,
+    },
+    /// Move what pending transfers have reserved; all are posted or none
+    Post {
+        /// The amount to post, while the rest is released [default: all]
+        #[arg(long, value_name = "AMOUNT", allow_negative_numbers = true)]
+        amount: Option<String>,
+        #[command(flatten)]
+        amounts: Amounts,
+        #[command(flatten)]
+        pendings: Pendings,
+    },
+    /// Release what pending transfers have reserved; all are voided or none
+    Void(Pendings),
+    /// Show transfers
+    Show {
+        /// Ids of the transfers
+        #[arg(value_name = "ID", required = true, num_args = 1..=LEGS_MAX, value_parser = parse_id)]
+        ids: Vec<u128>,
+        #[command(flatten)]
+        connection: Connection,
+    },
+    /// Book the transfers of a file; a second load books only what is missing
+    Load(load::Arguments),
+}
+
+/// The accounts of a transfer, and its amount as it was typed.
+#[derive(Clone, Debug)]
+struct Leg {
+    debit: u128,
+    credit: u128,
+    amount: String,
+}
+
+/// The flags that all transfers of a command line share.
+#[derive(Clone, Debug, Args)]
+struct Terms {
+    /// Only reserve the amount, until the transfer is posted or voided
+    #[arg(long)]
+    pending: bool,
+
+    /// Time after which the reservation is released [default: never]
+    #[arg(long, value_name = "TIME", requires = "pending", value_parser = parse_expiry)]
+    expires: Option<u32>,
+
+    /// Your number for the reason of the transfer
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    code: u16,
+
+    /// Ledger of the accounts [default: that of the account that pays]
+    #[arg(long, value_name = "LEDGER")]
+    ledger: Option<u32>,
+
+    /// Further flags, separated by commas: balancing_debit, balancing_credit, closing_debit or
+    /// closing_credit
+    #[arg(long, value_name = "NAMES", default_value = "none", value_parser = parse_flags)]
+    flags: u16,
+
+    #[command(flatten)]
+    amounts: Amounts,
+
+    #[command(flatten)]
+    user_data: UserData,
+
+    #[command(flatten)]
+    sending: Sending,
+}
+
+#[derive(Clone, Debug, Args)]
+struct Pendings {
+    /// Ids of the pending transfers
+    #[arg(value_name = "PENDING", required = true, num_args = 1..=LEGS_MAX, value_parser = parse_id)]
+    ids: Vec<u128>,
+
+    #[command(flatten)]
+    sending: Sending,
+}
+
+#[derive(Clone, Debug, Args)]
+struct Sending {
+    /// Id of the new transfer, which is its idempotency key [default: from the clock and a random
+    /// number]
+    #[arg(long, value_name = "ID", value_parser = parse_id)]
+    id: Option<u128>,
+
+    #[command(flatten)]
+    connection: Connection,
+}
+
+pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failure> {
+    match &arguments.action {
+        Action::Make {
+            debit,
+            credit,
+            amount,
+            terms,
+        } => {
+            let (debit, credit, amount) = (*debit, *credit, amount.clone());
+            make(
+                &[Leg {
+                    debit,
+                    credit,
+                    amount,
+                }],
+                terms,
+                "--amount",
+                format,
+            )
+        }
+        Action::Chain { legs, terms } => make(legs, terms, "DEBIT:CREDIT:AMOUNT", format),
+        Action::Post {
+            amount,
+            amounts,
+            pendings,
+        } => {
+            if amount.is_some() && pendings.ids.len() > 1 {
+                let cause = "one amount cannot serve several pending transfers";
+                let fix =
+                    "post them one by one, or leave --amount out to post all in full".to_owned();
+                return Err(
+                    Failure::new(&usage::VALUES_CONTRADICT, cause, "--amount").with_fix(vec![fix])
+                );
+            }
+            let amount = amounts.parse(amount.as_deref().unwrap_or("max"), "--amount")?;
+            resolve(pendings, format, |id| {
+                Transfer::default().posting(id).with_amount(amount)
+            })
+        }
+        Action::Void(pendings) => resolve(pendings, format, |id| Transfer::default().voiding(id)),
+        Action::Show { ids, connection } => show(ids, connection, format),
+        Action::Load(arguments) => load::run::<Transfer>(arguments, format),
+    }
+}
+
+fn make(legs: &[Leg], terms: &Terms, place: &str, format: Format) -> Result<Answer, Failure> {
+    let mut shared = Transfer {
+        flags: terms.flags.into(),
+        user_data_128: terms.user_data.user_data_128.into(),
+        user_data_64: terms.user_data.user_data_64.into(),
+        user_data_32: terms.user_data.user_data_32.into(),
+        ..Transfer::new(0, terms.ledger.unwrap_or(0), terms.code)
+    };
+    if terms.pending {
+        shared = shared.pending(terms.expires.unwrap_or(0));
+    }
+    let transfer = |leg: &Leg| {
+        let amount = terms.amounts.parse(&leg.amount, place)?;
+        Ok(shared.between(leg.debit, leg.credit).with_amount(amount))
+    };
+    let mut transfers = legs
+        .iter()
+        .map(transfer)
+        .collect::<Result<Vec<_>, Failure>>()?;
+    let ledger = terms.sending.connection.open()?;
+    if terms.ledger.is_none() {
+        let payers = find(&ledger, &Vec::from_iter(legs.iter().map(|leg| leg.debit)))?;
+        (transfers.iter_mut().zip(payers)).for_each(|(one, payer)| one.ledger = payer.ledger);
+    }
+    let retry = terms.sending.link(&mut transfers);
+    booking::book(&ledger, &transfers, format, &retry)
+}
+
+fn resolve(
+    pendings: &Pendings,
+    format: Format,
+    of: impl Fn(u128) -> Transfer,
+) -> Result<Answer, Failure> {
+    let mut transfers = Vec::from_iter(pendings.ids.iter().copied().map(of));
+    let retry = pendings.sending.link(&mut transfers);
+    booking::book(
+        &pendings.sending.connection.open()?,
+        &transfers,
+        format,
+        &retry,
+    )
+}
+
+impl Sending {
+    /// Gives the transfers their ids, links them, and returns the advice for a retry.
+    fn link(&self, transfers: &mut [Transfer]) -> String {
+        let (first, count) = (self.id.unwrap_or_else(new_id), transfers.len());
+        for (at, transfer) in transfers.iter_mut().enumerate() {
+            transfer.id.set(first.saturating_add(at as u128));
+            if at + 1 < count {
+                *transfer = transfer.with_flags(TransferFlags::LINKED);
+            }
+        }
+        format!("run the command again with  --id {first}")
+    }
+}
+
+/// Returns an id as TigerBeetle's clients make it: 48 bits of milliseconds and 80 random bits.
+fn new_id() -> u128 {
+    let mut random = [0; 16];
+    SystemRandom::new()
+        .fill(&mut random[..10])
+        .expect("Linux has random numbers");
+    u128::from(SystemClock.wall() / 1_000_000) << 80 | u128::from_le_bytes(random)
+}
+
+fn show(ids: &[u128], connection: &Connection, format: Format) -> Result<Answer, Failure> {
+    let found = connection
+        .open()?
+        .ask(|client| client.lookup_transfers(ids))?;
+    if let Some(id) = ids.iter().find(|id| found.iter().all(|one| one.id != **id)) {
+        let cause = format!("the ledger has no transfer {id}");
+        return Err(Failure::new(&cluster::NO_TRANSFER, cause, "ID"));
+    }
+    let mut table = Table::new(&COLUMNS).showing(8);
+    for transfer in found {
+        table.push([
+            Cell::of(transfer.id.get()),
+            Cell::of(transfer.debit_account_id.get()),
+            Cell::of(transfer.credit_account_id.get()),
+            Cell::of(transfer.amount.get()),
+            Cell::of(transfer.ledger.get()),
+            Cell::of(transfer.code.get()),
+            Cell::Flags(Transfer::FLAGS, transfer.flags.get()),
+            Cell::Time(display_instant(transfer.timestamp.get())),
+            Cell::of(transfer.pending_id.get()),
+            Cell::of(transfer.timeout.get()),
+            Cell::of(transfer.user_data_128.get()),
+            Cell::of(transfer.user_data_64.get()),
+            Cell::of(transfer.user_data_32.get()),
+        ]);
+    }
+    Ok(Answer::done(table.format(format, "transfers")))
+}
+
+fn parse_leg(text: &str) -> Result<Leg, String> {
+    let [debit, credit, amount] = Vec::from_iter(text.split(':'))[..] else {
+        return Err("expected two accounts and an amount, as in 1:2:1250".to_owned());
+    };
+    Ok(Leg {
+        debit: parse_id(debit)?,
+        credit: parse_id(credit)?,
+        amount: amount.to_owned(),
+    })
+}
+
+fn parse_expiry(text: &str) -> Result<u32, String> {
+    let time = Some(parse_positive_duration(text)?).filter(|time| time.subsec_nanos() == 0);
+    let seconds = time
+        .as_ref()
+        .map(Duration::as_secs)
+        .and_then(|one| one.try_into().ok());
+    seconds.ok_or_else(|| "expected whole seconds, up to 136 years".to_owned())
+}
+
+fn parse_flags(text: &str) -> Result<u16, String> {
+    fields::flags::<Transfer>(text).map_err(for_clap)
+}

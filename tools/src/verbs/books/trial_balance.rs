@@ -1,0 +1,197 @@
+//! `quorate trial-balance` lists the debit and credit balances of each ledger at one moment, and
+//! checks that their totals agree.
+
+use std::collections::BTreeMap;
+
+use clap::{Args, ValueEnum};
+use ledger::account::Account;
+use ledger::filter::QueryFilter;
+use ledger::limits::MOMENTS_MAX;
+use ledger::period::Moment;
+use zerocopy::FromZeros;
+
+use super::{Connection, ROWS_MAX, Zone, too_many_rows};
+use crate::answer::Answer;
+use crate::choices::Format;
+use crate::client::Ledger;
+use crate::failure::Failure;
+use crate::moment::{Typed, parse_moment};
+use crate::table::{Cell, Table};
+
+const EXAMPLES: &str = "\
+Examples:
+  quorate trial-balance --addresses 127.0.0.1:4000
+  quorate trial-balance --ledger 978 --by code --at 2026-06-30 --time-zone Europe/Berlin --output csv
+
+All balances are those of one moment, even while payments go on. Accounts without a balance are \
+left out. The exit code is 3 if the totals of a ledger differ.";
+
+/// The number of accounts that one request asks for.
+const PAGE: u32 = 8_000;
+
+/// Flags of `quorate trial-balance`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Arguments {
+    /// Show only this ledger [default: all]
+    #[arg(long, value_name = "LEDGER", value_parser = clap::value_parser!(u32).range(1..))]
+    ledger: Option<u32>,
+
+    /// Give each account a line, or add up the accounts of each code
+    #[arg(long, value_enum, default_value = "account")]
+    by: By,
+
+    /// Show the balances at this time, or at the end of this day or month [default: now]
+    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    at: Option<Typed>,
+
+    #[command(flatten)]
+    zone: Zone,
+
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum By {
+    Account,
+    Code,
+}
+
+/// The sums of the debit balances and of the credit balances. They stop at the largest number.
+#[derive(Clone, Copy, Default)]
+struct Sums(u128, u128);
+
+impl Sums {
+    fn add(&mut self, other: Self) {
+        *self = Self(
+            self.0.saturating_add(other.0),
+            self.1.saturating_add(other.1),
+        );
+    }
+}
+
+/// The sums by ledger, code and account. The account is 0 in the sums of a code.
+type Lines = BTreeMap<(u32, u16, u128), Sums>;
+
+pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failure> {
+    let at = arguments.zone.resolve("--at", arguments.at.as_ref())?;
+    let ledger = arguments.connection.open()?;
+    let time = at.map_or(u64::MAX, |at| at.last).min(newest(&ledger)?);
+    let mut filter = QueryFilter::new_zeroed();
+    (filter.ledger, filter.limit) = (arguments.ledger.unwrap_or(0).into(), PAGE.into());
+    (filter.timestamp_min, filter.timestamp_max) = (1.into(), time.into());
+    let mut lines = Lines::new();
+    while filter.timestamp_min <= filter.timestamp_max {
+        let page = next_page(&ledger, &mut filter)?;
+        if page.is_empty() {
+            break;
+        }
+        add(&ledger, &page, time, arguments.by, &mut lines)?;
+        if lines.len() > ROWS_MAX {
+            return Err(too_many_rows(
+                "add up the accounts with  --by code,  or choose one --ledger",
+            ));
+        }
+    }
+    let (table, agrees) = table(&lines, arguments.by);
+    let mut text = table.format(format, "lines");
+    if !agrees && format == Format::Text {
+        text += "\nThe totals differ. Check whether two groups have accounts with the same id.\n";
+    }
+    Ok(Answer::looked(text, agrees))
+}
+
+/// Returns the timestamp of the newest transfer, or 0. Every later transfer gets a greater one, so
+/// the balances at that time are final.
+fn newest(ledger: &Ledger) -> Result<u64, Failure> {
+    let mut filter = QueryFilter::new_zeroed();
+    (filter.limit, filter.flags) = (1.into(), QueryFilter::REVERSED.into());
+    let found = ledger.ask(|client| client.query_transfers(&filter))?;
+    Ok(found.first().map_or(0, |one| one.timestamp.get()))
+}
+
+/// Reads the next accounts, and moves the filter past them.
+fn next_page(ledger: &Ledger, filter: &mut QueryFilter) -> Result<Vec<Account>, Failure> {
+    let mut page = ledger.ask(|client| client.query_accounts(filter))?;
+    let end = page.last().map_or(0, |last| last.timestamp.get());
+    // Imported accounts of two groups can have the same timestamp, and a page may end between them.
+    let is_full = page.len() == PAGE as usize;
+    page.retain(|one| !is_full || one.timestamp != end);
+    filter.timestamp_min.set(end + u64::from(!is_full));
+    Ok(page)
+}
+
+/// Adds the balances that these accounts had at `time`.
+fn add(
+    ledger: &Ledger,
+    accounts: &[Account],
+    time: u64,
+    by: By,
+    lines: &mut Lines,
+) -> Result<(), Failure> {
+    let used = accounts
+        .iter()
+        .filter(|one| one.debits_posted != 0 || one.credits_posted != 0);
+    for accounts in Vec::from_iter(used).chunks(MOMENTS_MAX) {
+        let moment = |account: &&Account| Moment {
+            account_id: account.id,
+            timestamp: time.into(),
+            reserved: 0.into(),
+        };
+        let moments = Vec::from_iter(accounts.iter().map(moment));
+        let balances = ledger.ask(|client| client.balances_at(&moments))?;
+        let balances = BTreeMap::from_iter(balances.iter().map(|one| (one.account_id, one)));
+        for (account, balance) in accounts
+            .iter()
+            .filter_map(|one| Some((one, balances.get(&one.id)?)))
+        {
+            let (debits, credits) = (balance.debits_posted.get(), balance.credits_posted.get());
+            let id = if by == By::Account {
+                account.id.get()
+            } else {
+                0
+            };
+            if debits != credits {
+                let line = lines.entry((account.ledger.get(), account.code.get(), id));
+                line.or_default().add(Sums(
+                    debits.saturating_sub(credits),
+                    credits.saturating_sub(debits),
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the lines with a total after each ledger, and whether the two sides of all totals agree.
+fn table(lines: &Lines, by: By) -> (Table, bool) {
+    let mut table = Table::new(&["ledger", "type", "code", "account", "debit", "credit"]);
+    let (kind, mut agrees) = (if by == By::Account { "account" } else { "code" }, true);
+    for lines in Vec::from_iter(lines).chunk_by(|(one, _), (next, _)| one.0 == next.0) {
+        let (ledger, mut total) = (Cell::of(lines[0].0.0), Sums::default());
+        for &(&(_, code, account), &sums) in lines {
+            let [account, debit, credit] = [account, sums.0, sums.1].map(Cell::unless_zero);
+            table.push([
+                ledger.clone(),
+                Cell::Word(kind),
+                Cell::of(code),
+                account,
+                debit,
+                credit,
+            ]);
+            total.add(sums);
+        }
+        let [debit, credit] = [total.0, total.1].map(Cell::Number);
+        table.push([
+            ledger,
+            Cell::Word("total"),
+            Cell::Empty,
+            Cell::Empty,
+            debit,
+            credit,
+        ]);
+        agrees &= total.0 == total.1;
+    }
+    (table, agrees)
+}

@@ -1,0 +1,132 @@
+//! Reads the rows of a CSV file, after finding its header and its separator.
+
+use csv::{Reader, ReaderBuilder, StringRecord};
+
+use crate::events::Builder;
+use crate::fault::Fault;
+use crate::fields::{self, Event};
+
+const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
+/// The number of lines among which the header must be. Titles and notes may stand above it.
+const HEADER_LINES_MAX: usize = 100;
+
+fn reader(text: &str, separator: u8) -> Reader<&[u8]> {
+    let mut builder = ReaderBuilder::new();
+    builder
+        .delimiter(separator)
+        .has_headers(false)
+        .flexible(true);
+    builder.from_reader(text.as_bytes())
+}
+
+/// Returns the separator with which a line names the id, and the most other fields.
+fn separator_of<T: Event>(line: &str) -> Option<u8> {
+    let named = |separator: u8| {
+        let cells = reader(line, separator).into_records().next()?.ok()?;
+        let known = Vec::from_iter(cells.iter().filter_map(fields::find::<T>));
+        known
+            .contains(&0)
+            .then_some((known.len(), cells.len(), separator))
+    };
+    Some(SEPARATORS.into_iter().filter_map(named).max()?.2)
+}
+
+/// Returns the field of each column, or `None` if the column has no name or is left out.
+fn columns<T: Event>(
+    header: &StringRecord,
+    builder: &Builder<'_, T>,
+) -> Result<Vec<Option<usize>>, Fault> {
+    let mut columns = Vec::new();
+    for name in header {
+        let field = if name.trim().is_empty() {
+            None
+        } else {
+            builder.column(name)?
+        };
+        if field.is_some() && columns.contains(&field) {
+            return Err(Fault::of_value(
+                name,
+                "names a field for the second time",
+                "remove one of the two columns",
+            ));
+        }
+        columns.push(field);
+    }
+    Ok(columns)
+}
+
+/// Checks that a row's cells stand under their names. `raw` is the row as the file has it.
+fn check_shape(row: &StringRecord, raw: &str, header: &StringRecord) -> Result<(), Fault> {
+    if raw.trim_end().contains('\n') && raw.matches('"').count() % 2 == 1 {
+        return Err(Fault::new(
+            "a quote is opened and never closed",
+            "close it, or remove it",
+        ));
+    }
+    if row.len() != header.len() {
+        let cause = format!(
+            "the header has {} cells, and this row has {}",
+            header.len(),
+            row.len()
+        );
+        let fix = "give every row all cells, put quotes around a value that contains the separator, and remove totals and notes";
+        return Err(Fault::new(cause, fix));
+    }
+    let is_stray = |(name, cell): &(&str, &str)| name.trim().is_empty() && !cell.trim().is_empty();
+    match header.iter().zip(row).find(is_stray) {
+        Some((_, cell)) => Err(Fault::of_value(
+            cell,
+            "stands in a column without a name",
+            "name the column, or remove it",
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Passes all rows to the builder. An error ends the reading.
+pub(crate) fn read<T: Event>(text: &str, builder: &mut Builder<'_, T>) -> Result<(), Fault> {
+    let (mut start, mut line) = (0, 1);
+    let mut first_lines = text.split_inclusive('\n').take(HEADER_LINES_MAX);
+    let separator = first_lines.find_map(|one| {
+        separator_of::<T>(one).or_else(|| {
+            (start, line) = (start + one.len(), line + 1);
+            None
+        })
+    });
+    let separator = separator.ok_or_else(|| {
+        let fix = format!(
+            "begin with a line that names the columns, from {}",
+            fields::listed::<T>()
+        );
+        Fault::new("the file has no header with a column id", fix)
+    })?;
+    let text = &text[start..];
+    let (mut reader, mut end) = (reader(text, separator), 0);
+    // Returns a record's line and text. The reader's own count leaves out empty lines.
+    let mut next = |record: &mut StringRecord| {
+        reader.read_record(record).ok().filter(|is_read| *is_read)?;
+        let start = std::mem::replace(&mut end, reader.position().byte() as usize);
+        let raw = text[start..end].trim_start_matches('\n');
+        let first = line + (end - start - raw.len());
+        line = first + raw.matches('\n').count();
+        Some((first, raw))
+    };
+    let (mut header, mut row) = (StringRecord::new(), StringRecord::new());
+    let (header_line, _) = next(&mut header).expect("the header has been read before");
+    let columns = columns(&header, builder).map_err(|fault| fault.at(header_line))?;
+    while let Some((line, raw)) = next(&mut row).filter(|_| !builder.has_given_up()) {
+        // Files that were joined have the header several times.
+        if row.iter().all(|cell| cell.trim().is_empty()) || row == header {
+            continue;
+        }
+        let cells = columns.iter().zip(&row);
+        match check_shape(&row, raw, &header) {
+            Ok(()) => builder.row(
+                line,
+                cells.filter_map(|(field, cell)| Some(((*field)?, cell))),
+            ),
+            Err(fault) => builder.refuse(fault.at(line)),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,285 @@
+//! Builds events from the cells of a file's rows, and checks what concerns several rows.
+
+use std::ops::Range;
+
+use crate::fault::{Fault, quoted};
+use crate::fields::{self, Event, Field, is_same_name};
+use crate::numbers::{self, Notation, SPREADSHEET_DIGITS};
+
+/// The largest number of events in one request, and therefore in one chain.
+pub const BATCH_MAX: usize = 8_000;
+/// The number of faults after which the rest of a file is not read.
+const FAULTS_MAX: usize = 10;
+
+/// What the user has said about a file.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Options {
+    /// The way in which the amounts are written.
+    pub notation: Notation,
+    /// The ledger of the rows that need one and have none.
+    pub ledger: Option<u32>,
+    /// The code of the rows that need one and have none.
+    pub code: Option<u16>,
+    /// The names of the columns to leave out.
+    pub ignored: Vec<String>,
+    /// True if long numbers that end in zeros are meant as they stand.
+    pub is_exact: bool,
+}
+
+/// The events of a file, in its order.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Events<T> {
+    /// The accounts or transfers.
+    pub all: Vec<T>,
+    /// The line on which each event begins.
+    pub lines: Vec<usize>,
+}
+
+/// Returns the ranges of the chains. An event that is not linked is a chain of its own.
+pub fn chains<T: Event>(events: &[T]) -> impl Iterator<Item = Range<usize>> {
+    let chains = events.split_inclusive(|event| !event.has("linked"));
+    chains.scan(0, |end, chain| {
+        *end += chain.len();
+        Some(*end - chain.len()..*end)
+    })
+}
+
+impl<T: Event> Events<T> {
+    /// Cuts the events into requests of whole chains. A request is imported or not as a whole.
+    #[must_use]
+    pub fn batches(&self) -> Vec<Range<usize>> {
+        let mut batches: Vec<Range<usize>> = Vec::new();
+        let imports = |range: &Range<usize>| self.all[range.start].has("imported");
+        for chain in chains(&self.all) {
+            match batches.last_mut() {
+                Some(last)
+                    if chain.end - last.start <= BATCH_MAX && imports(last) == imports(&chain) =>
+                {
+                    last.end = chain.end;
+                }
+                _ => batches.push(chain),
+            }
+        }
+        batches
+    }
+}
+
+/// The evidence on whether a spreadsheet has rounded the long numbers of a column.
+#[derive(Clone)]
+enum Rounding {
+    NoLongNumber,
+    /// All long numbers so far look rounded, and this is the fault of the first.
+    Likely(Fault),
+    Disproved,
+}
+
+/// Collects the events and the faults of a file.
+pub(crate) struct Builder<'a, T> {
+    options: &'a Options,
+    events: Events<T>,
+    faults: Vec<Fault>,
+    /// The evidence for each field.
+    roundings: Vec<Rounding>,
+}
+
+impl<'a, T: Event> Builder<'a, T> {
+    pub(crate) fn new(options: &'a Options) -> Self {
+        Self {
+            options,
+            events: Events {
+                all: Vec::new(),
+                lines: Vec::new(),
+            },
+            faults: Vec::new(),
+            roundings: vec![Rounding::NoLongNumber; T::FIELDS.len()],
+        }
+    }
+
+    /// Returns the index of a column's field, or `None` if the user leaves the column out. An unknown
+    /// column is a fault, because a misspelt `flags` would turn reservations into payments.
+    pub(crate) fn column(&self, name: &str) -> Result<Option<usize>, Fault> {
+        if (self.options.ignored.iter()).any(|ignored| is_same_name(ignored, name)) {
+            return Ok(None);
+        }
+        fields::find::<T>(name).map(Some).ok_or_else(|| {
+            // The advice may be pasted into a shell, and names match without their punctuation.
+            let safe = name
+                .trim()
+                .replace(|letter: char| !letter.is_alphanumeric(), "_");
+            let (quoted, known) = (quoted(&safe), fields::listed::<T>());
+            let fix =
+                format!("leave it out with  --ignore {quoted},  or rename it to one of {known}");
+            Fault::of_value(name, "is not a known column", fix)
+        })
+    }
+
+    pub(crate) const fn has_given_up(&self) -> bool {
+        self.faults.len() >= FAULTS_MAX
+    }
+
+    pub(crate) fn refuse(&mut self, fault: Fault) {
+        self.faults.push(fault);
+    }
+
+    /// Adds the event of a row, whose cells come with the indexes of their fields.
+    pub(crate) fn row<'c>(&mut self, line: usize, cells: impl Iterator<Item = (usize, &'c str)>) {
+        match self.event(line, cells) {
+            Ok(event) => {
+                self.events.all.push(event);
+                self.events.lines.push(line);
+            }
+            Err(fault) => self.refuse(fault.at(line)),
+        }
+    }
+
+    fn event<'c>(
+        &mut self,
+        line: usize,
+        cells: impl Iterator<Item = (usize, &'c str)>,
+    ) -> Result<T, Fault> {
+        let (mut event, mut given) = (T::default(), 0_u32);
+        for (at, cell) in cells.filter(|(_, cell)| !numbers::bare(cell).is_empty()) {
+            let field = &T::FIELDS[at];
+            let value = match field.name() {
+                "amount" => self.options.notation.amount(cell),
+                "flags" => fields::flags::<T>(cell).map(u128::from),
+                _ => numbers::whole(cell),
+            };
+            let stored = value.and_then(|value| store(&mut event, field, value));
+            stored.map_err(|fault| fault.in_column(field.name()))?;
+            self.note_rounding(at, line, cell);
+            given |= 1 << at;
+        }
+        for (at, field) in T::FIELDS.iter().enumerate() {
+            if given >> at & 1 == 0 {
+                let filled = self.fill(&mut event, field);
+                filled.map_err(|fault| fault.in_column(field.name()))?;
+            }
+        }
+        if [0, u128::MAX].contains(&event.id()) {
+            let cause = format!("{} cannot be an id", event.id());
+            return Err(Fault::new(cause, "use an id from 1 to 2^128 - 2").in_column("id"));
+        }
+        Ok(event)
+    }
+
+    /// Gives a field its default, or fails if it needs a value.
+    fn fill(&self, event: &mut T, field: &Field) -> Result<(), Fault> {
+        let name = field.name();
+        let (default, fix) = match name {
+            "id" => (
+                None,
+                "give every row an id, so that a second load books nothing twice",
+            ),
+            _ if !event.required().contains(&name) => {
+                if name == "amount" {
+                    event.without_amount();
+                }
+                return Ok(());
+            }
+            "ledger" => (
+                self.options.ledger.map(u128::from),
+                "fill it in, or give --ledger",
+            ),
+            "code" => (
+                self.options.code.map(u128::from),
+                "fill it in, or give --code",
+            ),
+            _ => (None, "fill it in"),
+        };
+        store(
+            event,
+            field,
+            default.ok_or_else(|| Fault::new("the value is missing", fix))?,
+        )
+    }
+
+    /// One long number with all its digits proves that a column has not been rounded.
+    fn note_rounding(&mut self, at: usize, line: usize, cell: &str) {
+        let rounding = &mut self.roundings[at];
+        match (numbers::looks_rounded(cell), &rounding) {
+            (Some(false), _) => *rounding = Rounding::Disproved,
+            (Some(true), Rounding::NoLongNumber) if !self.options.is_exact => {
+                let cause = format!(
+                    "has only zeros after digit {SPREADSHEET_DIGITS}, like every long number in its column, so a spreadsheet has probably rounded it"
+                );
+                let fix =
+                    "take the values from their source again, or give --exact if they are right";
+                let fault = Fault::of_value(cell.trim(), &cause, fix).at(line);
+                *rounding = Rounding::Likely(fault.in_column(T::FIELDS[at].name()));
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns the events, or all faults. `last` is the fault that ended the reading, if one did.
+    pub(crate) fn finish(mut self, last: Option<Fault>) -> Result<Events<T>, Vec<Fault>> {
+        self.faults.extend(last);
+        // The remaining checks need all rows.
+        if self.faults.is_empty() {
+            self.faults.extend(
+                self.roundings
+                    .into_iter()
+                    .filter_map(|rounding| match rounding {
+                        Rounding::Likely(fault) => Some(fault),
+                        Rounding::NoLongNumber | Rounding::Disproved => None,
+                    }),
+            );
+        }
+        if self.faults.is_empty() {
+            self.faults
+                .extend(repeated_id(&self.events).or_else(|| broken_chain(&self.events)));
+        }
+        match self.faults.is_empty() {
+            true => Ok(self.events),
+            false => Err(self.faults),
+        }
+    }
+}
+
+fn store<T: Event>(event: &mut T, field: &Field, value: u128) -> Result<(), Fault> {
+    let most = u128::MAX >> (128 - 8 * field.bytes);
+    if value > most {
+        let fix = format!("use a number up to {most}");
+        return Err(Fault::new(format!("{value} is too large"), fix));
+    }
+    let bytes = &mut event.as_mut_bytes()[field.offset..][..field.bytes];
+    bytes.copy_from_slice(&value.to_le_bytes()[..field.bytes]);
+    Ok(())
+}
+
+/// Finds an id that two rows have. The ledger would take the second row for a retry of the first.
+fn repeated_id<T: Event>(events: &Events<T>) -> Option<Fault> {
+    let mut ids = Vec::from_iter(events.all.iter().map(T::id).zip(&events.lines));
+    ids.sort_unstable();
+    let repeated = ids.windows(2).filter(|pair| pair[0].0 == pair[1].0);
+    let pair = repeated.min_by_key(|pair| pair[1].1)?;
+    let cause = format!("line {} has the id {} too", pair[0].1, pair[0].0);
+    let fault = Fault::new(cause, "give every row its own id, or remove the copy");
+    Some(fault.at(*pair[1].1).in_column("id"))
+}
+
+fn broken_chain<T: Event>(events: &Events<T>) -> Option<Fault> {
+    let fault = |at: usize, cause: String, fix| {
+        Some(
+            Fault::new(cause, fix)
+                .at(events.lines[at])
+                .in_column("flags"),
+        )
+    };
+    if let Some(chain) = chains(&events.all).find(|chain| chain.len() > BATCH_MAX) {
+        let cause = format!(
+            "a chain of {} rows begins here, and the limit is {BATCH_MAX}",
+            chain.len()
+        );
+        return fault(chain.start, cause, "link fewer rows");
+    }
+    events.all.last().filter(|last| last.has("linked"))?;
+    let (cause, fix) = (
+        "the last row is linked to a next one",
+        "check that the file is complete; a chain's last row is not linked",
+    );
+    fault(events.all.len() - 1, cause.to_owned(), fix)
+}

@@ -1,0 +1,197 @@
+//! The names of the fields and flags of accounts and transfers.
+
+use std::mem::offset_of;
+
+use ledger::account::Account;
+use ledger::transfer::{Transfer, TransferFlags};
+use zerocopy::{FromBytes, Immutable, IntoBytes};
+
+use crate::fault::Fault;
+use crate::numbers;
+
+/// A field that a file may give.
+#[derive(Debug)]
+pub struct Field {
+    /// The field's name, followed by the other names that its column may have.
+    pub(crate) names: &'static [&'static str],
+    pub(crate) offset: usize,
+    pub(crate) bytes: usize,
+}
+
+impl Field {
+    pub(crate) const fn name(&self) -> &'static str {
+        self.names[0]
+    }
+}
+
+macro_rules! fields {
+    ($event:ty: $($name:ident $bytes:literal $($alias:literal)*,)*) => {
+        &[$(Field {
+            names: &[stringify!($name), $($alias),*],
+            offset: offset_of!($event, $name),
+            bytes: $bytes,
+        }),*]
+    };
+}
+
+/// An account or a transfer.
+pub trait Event: Copy + Default + FromBytes + IntoBytes + Immutable {
+    /// The fields that a file may give, beginning with the id.
+    const FIELDS: &'static [Field];
+    /// The name of each flag, by its bit. The first is `linked`.
+    const FLAGS: &'static [&'static str];
+
+    /// Returns the id.
+    fn id(&self) -> u128;
+
+    /// Returns the ledger.
+    fn ledger(&self) -> u32;
+
+    /// Returns the flags as bits.
+    fn bits(&self) -> u16;
+
+    /// Returns the fields that must have a value, besides the id.
+    fn required(&self) -> &'static [&'static str];
+
+    /// Fills in what an event without an amount means.
+    fn without_amount(&mut self) {}
+
+    /// Returns whether the flag with this name is set.
+    fn has(&self, flag: &str) -> bool {
+        flag_names(Self::FLAGS, self.bits()).any(|name| name == flag)
+    }
+}
+
+impl Event for Account {
+    const FIELDS: &'static [Field] = fields!(Self:
+        id 16 "account_id" "account", ledger 4, code 2, flags 2,
+        user_data_128 16, user_data_64 8, user_data_32 4, timestamp 8,
+    );
+    const FLAGS: &'static [&'static str] = &[
+        "linked",
+        "debits_must_not_exceed_credits",
+        "credits_must_not_exceed_debits",
+        "history",
+        "imported",
+        "closed",
+    ];
+
+    fn id(&self) -> u128 {
+        self.id.get()
+    }
+
+    fn ledger(&self) -> u32 {
+        self.ledger.get()
+    }
+
+    fn bits(&self) -> u16 {
+        self.flags.get()
+    }
+
+    fn required(&self) -> &'static [&'static str] {
+        &["ledger", "code"]
+    }
+}
+
+impl Event for Transfer {
+    const FIELDS: &'static [Field] = fields!(Self:
+        id 16 "transfer_id", debit_account_id 16 "debit_account" "debit",
+        credit_account_id 16 "credit_account" "credit", amount 16, ledger 4, code 2, flags 2,
+        pending_id 16, timeout 4, user_data_128 16, user_data_64 8, user_data_32 4, timestamp 8,
+    );
+    const FLAGS: &'static [&'static str] = &[
+        "linked",
+        "pending",
+        "post_pending_transfer",
+        "void_pending_transfer",
+        "balancing_debit",
+        "balancing_credit",
+        "closing_debit",
+        "closing_credit",
+        "imported",
+    ];
+
+    fn id(&self) -> u128 {
+        self.id.get()
+    }
+
+    fn ledger(&self) -> u32 {
+        self.ledger.get()
+    }
+
+    fn bits(&self) -> u16 {
+        self.flags.get()
+    }
+
+    fn required(&self) -> &'static [&'static str] {
+        match self.flags().has(TransferFlags::RESOLVING) {
+            true => &["pending_id"],
+            false => &[
+                "debit_account_id",
+                "credit_account_id",
+                "amount",
+                "ledger",
+                "code",
+            ],
+        }
+    }
+
+    fn without_amount(&mut self) {
+        if self.flags().has(TransferFlags::POST_PENDING_TRANSFER) {
+            self.amount.set(u128::MAX);
+        }
+    }
+}
+
+/// Returns whether two names are the same apart from case, spaces and punctuation.
+pub(crate) fn is_same_name(one: &str, other: &str) -> bool {
+    fn letters(name: &str) -> impl Iterator<Item = char> {
+        let letters = name.chars().filter(|letter| letter.is_alphanumeric());
+        letters.flat_map(char::to_lowercase)
+    }
+    one == other || letters(one).eq(letters(other))
+}
+
+/// Returns the index of the field that has this name.
+pub(crate) fn find<T: Event>(name: &str) -> Option<usize> {
+    let is_named = |field: &Field| field.names.iter().any(|one| is_same_name(one, name));
+    T::FIELDS.iter().position(is_named)
+}
+
+/// Lists the names of the fields for a message.
+pub(crate) fn listed<T: Event>() -> String {
+    Vec::from_iter(T::FIELDS.iter().map(Field::name)).join(", ")
+}
+
+/// Returns the names of the flags that are set. `all` has the name of each bit.
+pub fn flag_names(all: &'static [&'static str], bits: u16) -> impl Iterator<Item = &'static str> {
+    let named = all
+        .iter()
+        .zip(0..)
+        .filter(move |(_, bit)| bits >> bit & 1 == 1);
+    named.map(|(name, _)| *name)
+}
+
+/// Parses flags, which are names with spaces, commas or bars between them, or one number.
+///
+/// # Errors
+/// Fails if a flag is unknown.
+pub fn flags<T: Event>(cell: &str) -> Result<u16, Fault> {
+    let unknown = |word| {
+        let fix = format!("the flags are {}", T::FLAGS.join(", "));
+        Fault::of_value(word, "is not a flag", fix)
+    };
+    let text = numbers::bare(cell);
+    if text.starts_with(|letter: char| letter.is_ascii_digit()) {
+        let bits = numbers::whole(text)
+            .ok()
+            .filter(|bits| bits >> T::FLAGS.len() == 0);
+        return bits.map(|bits| bits as u16).ok_or_else(|| unknown(text));
+    }
+    let words = text.split(|letter: char| letter.is_whitespace() || ",;|+".contains(letter));
+    let mut words = words.filter(|word| !word.is_empty() && !is_same_name(word, "none"));
+    words.try_fold(0, |bits, word| {
+        let bit = T::FLAGS.iter().position(|name| is_same_name(name, word));
+        Ok(bits | 1 << bit.ok_or_else(|| unknown(word))?)
+    })
+}

@@ -1,0 +1,66 @@
+//! Reads accounts and transfers from CSV and JSON lines, as people and spreadsheets save them.
+//!
+//! - A file is read whole before anything is booked, and one fault refuses all of it.
+//! - Nothing is guessed. A value with two readings, or one that a spreadsheet may have rounded, is a
+//!   fault that names its line, its column and the fix.
+//! - Every row needs an id of its own, so that a second load books nothing twice.
+
+mod delimited;
+pub mod events;
+pub mod fault;
+pub mod fields;
+pub mod fuzz;
+mod json_lines;
+pub mod numbers;
+
+use crate::events::{Builder, Events, Options};
+use crate::fault::Fault;
+use crate::fields::Event;
+
+/// Reads the events of a file, which is JSON lines if it begins with `{`, and otherwise CSV.
+///
+/// # Errors
+/// Returns the first few faults.
+pub fn read<T: Event>(bytes: &[u8], options: &Options) -> Result<Events<T>, Vec<Fault>> {
+    let text = decode(bytes).map_err(|fault| vec![fault])?;
+    let mut builder = Builder::new(options);
+    let start = text.trim_start();
+    let read = match start.strip_prefix('[').map(str::trim_start) {
+        Some(rest) if rest.starts_with(['{', ']']) => Err(Fault::new(
+            "the file is one JSON array",
+            "write one object on each line, as  jq -c '.[]'  does",
+        )),
+        _ if start.starts_with('{') => json_lines::read(&text, &mut builder),
+        _ => delimited::read(&text, &mut builder),
+    };
+    builder.finish(read.err())
+}
+
+/// Decodes UTF-8, UTF-16 or a code page of Windows, and converts line ends to `\n`.
+fn decode(bytes: &[u8]) -> Result<String, Fault> {
+    let with_mark = |mark: [u8; 2]| transaction::syntax::decode(&[&mark, bytes].concat());
+    let text = match bytes {
+        [b'P', b'K', 3, 4, ..] | [0xd0, 0xcf, 0x11, 0xe0, ..] => {
+            let cause = "the file is a workbook or a zip archive";
+            return Err(Fault::new(cause, "save the sheet as CSV"));
+        }
+        [0x1f, 0x8b, ..] => return Err(Fault::new("the file is compressed", "run gunzip on it")),
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => transaction::syntax::decode(bytes),
+        [1..=255, 0, ..] => with_mark([0xff, 0xfe]),
+        [0, 1..=255, ..] => with_mark([0xfe, 0xff]),
+        // Of the code pages' own letters, only the marks between thousands can occur in a value.
+        _ => transaction::syntax::decode(bytes).or_else(|_| {
+            let letter = |byte: &u8| {
+                if *byte == 0x92 {
+                    '’'
+                } else {
+                    char::from(*byte)
+                }
+            };
+            let rest = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+            transaction::syntax::decode(String::from_iter(rest.iter().map(letter)).as_bytes())
+        }),
+    };
+    let text = text.ok().filter(|text| !text.contains('\0'));
+    text.ok_or_else(|| Fault::new("the file is not text", "save it as CSV in UTF-8"))
+}

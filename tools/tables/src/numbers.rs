@@ -1,0 +1,210 @@
+//! Parses ids and amounts as people and spreadsheets write them.
+
+use crate::fault::Fault;
+
+/// The number of digits that a spreadsheet keeps of a number. It replaces the others by zeros.
+pub const SPREADSHEET_DIGITS: usize = 15;
+
+/// The characters that can stand between the thousands of a number.
+const SEPARATORS: [char; 9] = [
+    ',', '.', ' ', '\u{a0}', '\u{202f}', '\u{2009}', '\'', '’', '_',
+];
+const MARKS: [char; 2] = ['.', ','];
+
+/// The way in which amounts are written.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Notation {
+    /// The number of decimal places of the ledger's smallest unit, such as 2 for cents. Without it,
+    /// an amount counts smallest units and has no decimal mark.
+    pub decimals: Option<u8>,
+    /// The decimal mark, if the user has named it.
+    pub mark: Option<char>,
+}
+
+/// One way to read a number: its digits before the decimal mark, and those after it.
+#[derive(PartialEq, Eq)]
+struct Reading<'a> {
+    whole: String,
+    fraction: &'a str,
+}
+
+impl Reading<'_> {
+    /// Returns the number times 10^`decimals`, if that is a whole number of at most 128 bits.
+    fn scaled(&self, decimals: usize) -> Option<u128> {
+        let (whole, fraction) = (&self.whole, self.fraction.trim_end_matches('0'));
+        let digits =
+            (fraction.len() <= decimals).then(|| format!("0{whole}{fraction:0<decimals$}"));
+        digits?.parse().ok()
+    }
+}
+
+/// Returns a cell's value without spaces and quotes, and without the marks that make a spreadsheet
+/// keep it as text.
+pub(crate) fn bare(cell: &str) -> &str {
+    let text = cell.trim();
+    let quoted = text.strip_prefix('=').unwrap_or(text).strip_prefix('"');
+    let quoted = quoted.and_then(|rest| rest.strip_suffix('"'));
+    quoted
+        .unwrap_or(text.strip_prefix('\'').unwrap_or(text))
+        .trim()
+}
+
+/// Returns whether a spreadsheet may have rounded this cell, or `None` if it is too short for that
+/// or is kept as text.
+pub(crate) fn looks_rounded(cell: &str) -> Option<bool> {
+    let text = cell.trim();
+    let is_number = |letter: char| letter.is_ascii_digit() || SEPARATORS.contains(&letter);
+    if text.len() <= SPREADSHEET_DIGITS || text.starts_with('\'') || !text.chars().all(is_number) {
+        return None;
+    }
+    let digits = text.bytes().filter(u8::is_ascii_digit);
+    let mut lost = (digits
+        .skip_while(|digit| *digit == b'0')
+        .skip(SPREADSHEET_DIGITS))
+    .peekable();
+    lost.peek()?;
+    Some(lost.all(|digit| digit == b'0'))
+}
+
+fn is_digits(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// Reads a number on the assumption that `mark` is its decimal mark.
+fn reading(text: &str, mark: char) -> Option<Reading<'_>> {
+    let (whole, fraction) = match text.split_once(mark) {
+        Some((_, fraction)) if !is_digits(fraction) => return None,
+        Some(parts) => parts,
+        None if text.is_empty() => return None,
+        None => (text, ""),
+    };
+    let Some(separator) = whole.chars().find(|letter| !letter.is_ascii_digit()) else {
+        let whole = whole.to_owned();
+        return Some(Reading { whole, fraction });
+    };
+    let groups: Vec<&str> = whole.split(separator).collect();
+    let [first, middle @ .., last] = &groups[..] else {
+        return None;
+    };
+    // In India, the groups before the last have two digits.
+    let has_size = |size| first.len() <= size && middle.iter().all(|group| group.len() == size);
+    let is_grouped = SEPARATORS.contains(&separator)
+        && groups.iter().all(|group| is_digits(group))
+        && !first.starts_with('0')
+        && last.len() == 3
+        && (has_size(3) || has_size(2));
+    let whole = groups.concat();
+    is_grouped.then_some(Reading { whole, fraction })
+}
+
+/// Returns the different readings of a number with one of these decimal marks.
+fn readings<'a>(text: &'a str, marks: &[char]) -> Vec<Reading<'a>> {
+    let mut all = Vec::from_iter(marks.iter().filter_map(|mark| reading(text, *mark)));
+    all.dedup();
+    all
+}
+
+/// Returns the fault of a text that has no reading. `fix` serves if no likelier cause is found.
+fn unreadable(text: &str, fix: &str) -> Fault {
+    let mantissa = text.split_once(['e', 'E']).map(|(mantissa, _)| mantissa);
+    let has_exponent = text.replace(',', ".").parse::<f64>().is_ok() && mantissa.is_some();
+    if has_exponent {
+        let fix =
+            "take the value from its source again, and format the spreadsheet's column as text";
+        return Fault::of_value(
+            text,
+            "has an exponent, so a spreadsheet has probably rounded it",
+            fix,
+        );
+    }
+    match text.starts_with(['-', '−', '(']) || text.ends_with('-') {
+        true => Fault::of_value(
+            text,
+            "is negative",
+            "write no sign; to reverse a transfer, swap its accounts",
+        ),
+        false => Fault::of_value(text, "is not a number", fix),
+    }
+}
+
+fn too_large(text: &str) -> Fault {
+    Fault::of_value(text, "needs more than 128 bits", "use a smaller number")
+}
+
+/// Parses an id or another whole number: in decimal, in hexadecimal with `0x`, or as a UUID.
+///
+/// # Errors
+/// Fails if the text is no such number, or has two readings.
+pub fn whole(cell: &str) -> Result<u128, Fault> {
+    const FIX: &str = "write a whole number, hexadecimal digits after 0x, or a UUID";
+    let text = bare(cell);
+    if is_digits(text) {
+        return text.parse().map_err(|_| too_large(text));
+    }
+    let is_uuid = text.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
+    let hexadecimal = match is_uuid {
+        true => Some(text.replace('-', "")),
+        false => (text.strip_prefix("0x").or(text.strip_prefix("0X"))).map(str::to_owned),
+    };
+    let is_valid =
+        |digits: &String| !digits.is_empty() && digits.bytes().all(|one| one.is_ascii_hexdigit());
+    if let Some(digits) = hexadecimal.filter(is_valid) {
+        return u128::from_str_radix(&digits, 16).map_err(|_| too_large(text));
+    }
+    // A long number with decimals has passed through a floating-point number.
+    let mut all = readings(text, &MARKS);
+    all.retain(|one| one.fraction.is_empty() || one.whole.len() <= SPREADSHEET_DIGITS);
+    match Vec::from_iter(all.iter().filter_map(|one| one.scaled(0)))[..] {
+        [value] => Ok(value),
+        [one, other] => {
+            let cause = format!("can mean {one} or {other}");
+            Err(Fault::of_value(text, &cause, "write only the digits"))
+        }
+        _ if all.is_empty() => Err(unreadable(text, FIX)),
+        _ => Err(Fault::of_value(
+            text,
+            "is not a whole number of 128 bits",
+            FIX,
+        )),
+    }
+}
+
+impl Notation {
+    /// Parses an amount, and returns it in the ledger's smallest unit. `max` is the largest amount.
+    ///
+    /// # Errors
+    /// Fails if the text is no amount, has two readings, or has too many decimals.
+    pub fn amount(self, cell: &str) -> Result<u128, Fault> {
+        let (text, decimals) = (bare(cell), self.decimals.unwrap_or(0).into());
+        if text.eq_ignore_ascii_case("max") {
+            return Ok(u128::MAX);
+        }
+        let marks = self.mark.as_ref().map_or(&MARKS[..], std::slice::from_ref);
+        match &readings(text.strip_prefix('+').unwrap_or(text), marks)[..] {
+            [] => Err(unreadable(
+                text,
+                "write only the number, without a currency, and check --decimal-mark",
+            )),
+            [one] if self.decimals.is_none() && !one.fraction.is_empty() => Err(Fault::of_value(
+                text,
+                "has decimals, but amounts count the ledger's smallest unit",
+                "say how many decimal places that unit has, such as  --decimals 2  for cents",
+            )),
+            [one] if one.fraction.trim_end_matches('0').len() > decimals => {
+                let cause = format!("has more than {decimals} decimal places");
+                Err(Fault::of_value(
+                    text,
+                    &cause,
+                    "round it yourself, or correct --decimals",
+                ))
+            }
+            [one] => one.scaled(decimals).ok_or_else(|| too_large(text)),
+            _ => Err(Fault::of_value(
+                text,
+                "is ambiguous, because its mark may stand before decimals or between thousands",
+                "name the decimal mark:  --decimal-mark point  or  --decimal-mark comma",
+            )),
+        }
+    }
+}

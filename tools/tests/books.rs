@@ -1,0 +1,311 @@
+//! Tests the subcommands that keep books, on three nodes with two groups.
+
+use std::fmt::Write;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use engine::{LedgerClient, Transfer};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::processes::{Nodes, addresses_of, layout_of, output_of, quorate, signal, until};
+
+/// A cluster with the accounts 1, 2 and 3 in ledger 1, and 4 and 5 in ledger 2. Only 1 and 4 may be
+/// overdrawn.
+struct Bank {
+    nodes: Nodes,
+    base: TempDir,
+    addresses: String,
+    client: LedgerClient,
+}
+
+impl Bank {
+    fn open() -> Self {
+        let base = tempfile::tempdir().expect("a temporary folder");
+        let (layout, folders) = layout_of(base.path(), 2);
+        let bank = Self {
+            nodes: Nodes::start(&folders, "threads", &[]),
+            addresses: addresses_of(&layout),
+            client: LedgerClient::new(layout).expect("a client"),
+            base,
+        };
+        bank.run("status --until healthy", 0);
+        let accounts =
+            "Account;Ledger;Flags\r\n1;;\r\n2;;2\r\n4;2;\r\n5;2;debits_must_not_exceed_credits\r\n";
+        let file = bank.file(accounts);
+        bank.csv(
+            &format!("account load {} --ledger 1 --code 1", file.display()),
+            0,
+        );
+        bank.csv(
+            "account create 3 --ledger 1 --code 2 --flags debits_must_not_exceed_credits,history",
+            0,
+        );
+        bank
+    }
+
+    fn file(&self, text: &str) -> PathBuf {
+        let path = self.base.path().join("rows.csv");
+        std::fs::write(&path, text).expect("room");
+        path
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = quorate(&Vec::from_iter(line.split(' ')));
+        command.env("QUORATE_ADDRESSES", &self.addresses);
+        command
+    }
+
+    /// Runs a command that must end with this exit code, and returns all that it has printed.
+    fn run(&self, line: &str, code: i32) -> String {
+        let output = output_of(&mut self.command(line));
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");
+        assert_eq!(output.status.code(), Some(code), "{line}: {text}");
+        text
+    }
+
+    /// Returns the rows of a command's CSV, without the header.
+    fn csv(&self, line: &str, code: i32) -> Vec<String> {
+        let text = self.run(&format!("{line} --output csv"), code);
+        text.lines().skip(1).map(str::to_owned).collect()
+    }
+
+    fn json(&self, line: &str, code: i32) -> Value {
+        serde_json::from_str(&self.run(&format!("{line} --output json"), code)).expect("a document")
+    }
+
+    fn balance(&self, account: u128) -> Value {
+        self.json(&format!("account show {account}"), 0)["accounts"][0]["balance"].take()
+    }
+}
+
+/// Makes, posts and voids transfers and chains, and repeats some.
+fn trade(bank: &Bank) {
+    let pay = "transfer make --debit 1 --credit 2 --amount 12.50 --decimals 2 --id 10";
+    assert_eq!(
+        [bank.csv(pay, 0), bank.csv(pay, 0)],
+        [["10,created"], ["10,exists"]]
+    );
+    let refused = bank.run("transfer make --debit 2 --credit 3 --amount 1251", 1);
+    assert!(refused.contains("\nexceeds_credits: "), "{refused}");
+    bank.csv(
+        "transfer make --debit 2 --credit 3 --amount 300 --pending --expires 1h --id 11",
+        0,
+    );
+    bank.csv("transfer post 11 --amount 250 --id 12", 0);
+    bank.csv("transfer chain 2:3:100 4:5:110 --pending --id 20", 0);
+    assert_eq!(
+        bank.csv("transfer void 20 21 --id 30", 0),
+        ["30,created", "31,created"]
+    );
+    let chain = "transfer chain 2:3:100 4:5:110 --id 40";
+    assert_eq!(bank.csv(chain, 0), ["40,created", "41,created"]);
+    assert_eq!(bank.csv(chain, 0), ["40,exists", "41,exists"]);
+    let edited = bank.csv("transfer chain 2:3:100 4:5:111 --id 40", 1);
+    assert_eq!(
+        edited,
+        ["40,linked_event_failed", "41,exists_with_different_chain"]
+    );
+    let failed = bank.csv("transfer chain 2:3:1 5:4:111 --id 50", 1);
+    assert_eq!(failed, ["50,linked_event_failed", "51,exceeds_credits"]);
+    assert!(bank.run("transfer show 50", 1).starts_with("error[E4100]"));
+}
+
+#[test]
+fn transfers_and_chains_are_made_posted_voided_and_reported() {
+    let bank = Bank::open();
+    trade(&bank);
+    bank.run("credit --ledger 1 --account 2 --set 70", 0);
+    let shown = bank.csv("account show 1 2", 0);
+    assert!(
+        shown[0].starts_with("1,1,1,-1250,0,0,,,1250,0,"),
+        "{shown:?}"
+    );
+    assert!(
+        shown[1].starts_with("2,1,1,900,0,0,70,debits_must_not_exceed_credits,"),
+        "{shown:?}"
+    );
+
+    let without_times = |rows: Vec<String>| {
+        Vec::from_iter(
+            rows.iter()
+                .map(|row| row.split_once(',').expect("a time").1.to_owned()),
+        )
+    };
+    let statement = [
+        "opening,,,,,,,0",
+        "transfer,10,1,1,,1250,,1250",
+        "pending,11,3,1,,,300,1250",
+        "post,12,3,1,250,,,1000",
+        "pending,20,3,1,,,100,1000",
+        "void,30,3,1,,,100,1000",
+        "transfer,40,3,1,100,,,900",
+    ];
+    assert_eq!(without_times(bank.csv("statement 2", 0)), statement);
+    let posted = bank.json("transfer show 12", 0)["transfers"][0]["time"].take();
+    let posted = posted.as_str().expect("a time");
+    assert_eq!(
+        without_times(bank.csv(&format!("statement 2 --before {posted}"), 0)),
+        statement[..3]
+    );
+    let rest = without_times(bank.csv(&format!("statement 2 --from {posted}"), 0));
+    assert_eq!(rest, [&["opening,,,,,,,1250"], &statement[3..]].concat());
+
+    let now = [
+        "1,account,1,1,1250,",
+        "1,account,1,2,,900",
+        "1,account,2,3,,350",
+        "1,total,,,1250,1250",
+    ];
+    assert_eq!(bank.csv("trial-balance --ledger 1", 0), now);
+    let then = [
+        "1,code,1,,1250,1000",
+        "1,code,2,,,250",
+        "1,total,,,1250,1250",
+    ];
+    assert_eq!(
+        bank.csv(&format!("trial-balance --by code --at {posted}"), 0),
+        then
+    );
+}
+
+#[test]
+fn long_numbers_survive_a_spreadsheet_and_an_unanswered_transfer_names_its_id() {
+    let bank = Bank::open();
+    let long = 10_u128.pow(20);
+    let made = bank.csv(
+        &format!("transfer make --debit 1 --credit 2 --amount {long} --id {long}"),
+        0,
+    );
+    assert_eq!(made, [format!("'{long},created")]);
+    let file = bank.file(&bank.run(&format!("transfer show {long} --output csv"), 0));
+    let loaded = bank.json(
+        &format!("transfer load {} --ignore time", file.display()),
+        0,
+    );
+    assert_eq!(loaded["ledgers"][0]["existed"], 1, "{loaded}");
+    assert_eq!(bank.balance(1), format!("-{long}"));
+    assert!(bank.run("status --output csv", 2).contains("print CSV"));
+
+    [2, 3]
+        .map(|node| bank.nodes.pid(node))
+        .into_iter()
+        .for_each(|pid| signal(pid, "-KILL"));
+    let open = bank.run(
+        "transfer make --debit 1 --credit 2 --amount 1 --ledger 1 --timeout 1s",
+        3,
+    );
+    assert!(
+        open.contains("outcome is unknown") && open.contains("--id "),
+        "{open}"
+    );
+}
+
+#[test]
+fn a_load_that_is_interrupted_and_repeated_books_each_row_once() {
+    const ROWS: u128 = 60_000;
+    let bank = Bank::open();
+    let mut text = "id,debit,credit,amount,ledger,flags\n".to_owned();
+    for id in (1..ROWS).step_by(3) {
+        _ = writeln!(
+            text,
+            "{id},1,2,1,1,\n{},1,3,2,1,linked\n{},4,5,3,2,",
+            id + 1,
+            id + 2
+        );
+    }
+    let load = |text: &str| format!("transfer load {} --code 1", bank.file(text).display());
+    let faulty = bank.run(&load(&format!("{text}70000,1,2,1.500,1,\n")), 2);
+    assert!(
+        faulty.contains("line 60002, column amount: \"1.500\" is ambiguous"),
+        "{faulty}"
+    );
+    let load = load(&format!("{text}70000,2,1,999999,1,\n"));
+    let totals = bank.csv(&format!("{load} --dry-run"), 0);
+    assert_eq!(totals, ["1,40001,1059999,0,0,0", "2,20000,60000,0,0,0"]);
+    assert_eq!(bank.balance(1), "0");
+
+    let mut first = bank
+        .command(&load)
+        .stdout(Stdio::null())
+        .spawn()
+        .expect("it starts");
+    let is_booked = || {
+        !bank
+            .client
+            .lookup_transfers(&[1])
+            .expect("room")
+            .wait()
+            .expect("an answer")
+            .is_empty()
+    };
+    until("the first rows are booked", is_booked);
+    first.kill().and_then(|()| first.wait()).expect("it ends");
+    bank.run(&load, 1);
+    let again = bank.json(&load, 1);
+    assert_eq!(
+        again["refused"],
+        json!([{ "line": 60_002, "id": 70_000, "status": "id_already_failed" }])
+    );
+    assert_eq!(
+        [
+            &again["ledgers"][0]["existed"],
+            &again["ledgers"][1]["existed"]
+        ],
+        [40_000, 20_000]
+    );
+    assert_eq!(
+        [1, 2, 3, 5].map(|id| bank.balance(id)),
+        ["-60000", "20000", "40000", "60000"]
+    );
+    let statement = bank.csv("statement 1", 0);
+    assert!(statement.len() == 40_001 && statement[40_000].ends_with(",-60000"));
+}
+
+#[test]
+fn a_trial_balance_adds_up_while_payments_go_on() {
+    const ACCOUNTS: u128 = 9_000;
+    let bank = Bank::open();
+    let ids = Vec::from_iter((10..10 + ACCOUNTS).map(|id| id.to_string()));
+    let file = bank.file(&format!("id\n{}", ids.join("\n")));
+    bank.run(
+        &format!("account load {} --ledger 1 --code 3", file.display()),
+        0,
+    );
+    let mut next = 0;
+    let mut pay = || {
+        let payment = |id| {
+            Transfer::new(id, 1, 1)
+                .between(1, 10 + id % ACCOUNTS)
+                .with_amount(1)
+        };
+        let payments = Vec::from_iter((next + 1..=next + 1_000).map(payment));
+        bank.client
+            .create_transfers(&payments)
+            .expect("room")
+            .wait()
+            .expect("an answer");
+        next += 1_000;
+    };
+    (0..ACCOUNTS / 1_000).for_each(|_| pay());
+    let rows = std::thread::scope(|scope| {
+        let report = scope.spawn(|| bank.csv("trial-balance", 0));
+        while !report.is_finished() {
+            pay();
+        }
+        report.join().expect("the totals agree")
+    });
+    assert_eq!(rows.len() as u128, ACCOUNTS + 2);
+}
+
+#[test]
+fn a_status_is_explained_by_its_name() {
+    let said = |name| String::from_utf8(output_of(&mut quorate(&["explain", name])).stdout);
+    let text = said("Exceeds-Credits").expect("text");
+    assert!(
+        text.starts_with("exceeds_credits: status 54 of transfers\n"),
+        "{text}"
+    );
+    let wrong = output_of(&mut quorate(&["explain", "exceed_credit"])).stderr;
+    assert!(String::from_utf8_lossy(&wrong).contains("the status exceeds_credits?"));
+}
