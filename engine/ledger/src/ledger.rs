@@ -277,7 +277,7 @@ impl Ledger {
             }
             Write::Reserve(asked) => {
                 let seen = asked.iter().map(|(head, _)| head.after.get());
-                let sifted = self.books.sift_parts(&asked);
+                let sifted = self.books.sift_parts(asked);
                 self.transact(seen, time, reply, |transacting, at| {
                     transacting.sifted = sifted[at];
                     transacting.reserve(asked[at].0, asked[at].1)

@@ -182,7 +182,9 @@ impl Sequence {
             let mut questions = Vec::new();
             if chain.step() == step {
                 chain.begin(&self.round.deciders);
-                let is_behind = |group| behind.contains(&in_full(group));
+                // Another coordinator may have decided a chain that this one asks to yield.
+                let yields = !self.yielding.is_empty();
+                let is_behind = |group| yields || behind.contains(&in_full(group));
                 questions = chain.questions(self.round.after, is_behind);
                 (questions.iter_mut()).for_each(|one| one.group = in_full(one.group));
             }
@@ -311,7 +313,8 @@ impl Sequence {
             (self.blocked_at, self.stalls, self.begun) = (None, 0, 0);
             return Ok(());
         }
-        self.yielding.retain(|at| ended.binary_search(at).is_err());
+        let chains = &self.chains;
+        (self.yielding).retain(|at| !chains[*at].is_done() && !chains[*at].is_decided());
         ended.retain(|at| self.end(*at));
         // A later chain's intent could make a new attempt wait, and must not be posted before it.
         if let Some(restarted) = ended.first().filter(|_| self.yielding.is_empty()) {

@@ -201,7 +201,7 @@ impl Transacting<'_> {
         let intent = intent.expect("the caller has found it");
         let decision = (head.decision()).unwrap_or_else(|| head.decide(asked, &intent.events));
         // A void that adds no visible row cannot disturb the order of a request's events.
-        if asked.has(Resolve::DEFERS) && decision != Decision::Void {
+        if (asked.has(Resolve::DEFERS) || self.is_queued) && decision != Decision::Void {
             intent.head = head;
             self.at = self.at.after(1);
             return head.answer(now);

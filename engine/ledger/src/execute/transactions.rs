@@ -41,7 +41,7 @@ pub(crate) struct Transacting<'a> {
     pub(crate) undo_log: &'a mut UndoLog,
     /// The timestamps for the next events.
     pub(crate) at: Timestamps,
-    /// True if an earlier part of the same coordinator was answered "busy" in this command.
+    /// True if an earlier part of the same coordinator was left unfinished in this command.
     pub(crate) is_queued: bool,
     /// Whether a chapter may have the number or an event's id of the part that is being reserved.
     pub(crate) sifted: Sifted,
@@ -204,6 +204,14 @@ impl Transacting<'_> {
     /// Executes one resolve request, which posts, voids, delegates or withdraws a transaction, or
     /// only reports its state.
     pub(crate) fn resolve(&mut self, asked: &Resolve) -> Answer {
+        self.is_queued &= asked.has(Resolve::FOLLOWS);
+        let answer = self.answer_resolve(asked);
+        let is_overruled = answer.state == State::Void as u32 && answer.status != asked.status;
+        self.is_queued |= is_overruled || answer.is_deferred();
+        answer
+    }
+
+    fn answer_resolve(&mut self, asked: &Resolve) -> Answer {
         let number = asked.number.get();
         if let Some(intent) = self.books.transactions.intents.get(number) {
             return self.resolve_intent(asked, intent.head);

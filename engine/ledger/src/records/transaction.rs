@@ -246,6 +246,9 @@ impl Resolve {
     pub const DEFERS: u8 = 1;
     /// The coordinator is still at work, so the intent's age begins anew. It goes with [`TELL`].
     pub const RENEWS: u8 = 1 << 1;
+    /// The earlier elements come earlier in the client's batch. If one of them is deferred, or was
+    /// voided for another reason than it gives and may thus be tried again, this one is deferred too.
+    pub const FOLLOWS: u8 = 1 << 2;
 
     /// Returns the request with exactly these flags, which only intents heed.
     #[must_use]

@@ -155,12 +155,19 @@ impl Running {
         status == RESTARTED || status == GIVEN_UP && persists
     }
 
+    fn is_restarting(&self) -> bool {
+        (self.broken).is_some_and(|(_, status)| self.restarts_at(status))
+    }
+
+    /// Returns whether the chain has its final outcome, which some groups have yet to apply.
+    pub(crate) fn is_decided(&self) -> bool {
+        self.step == Step::Follow && !self.is_restarting()
+    }
+
     /// Returns whether later chains must wait until this attempt has reserved everywhere or ended.
     pub(crate) fn bars_later_chains(&self) -> bool {
-        let restarts = self
-            .broken
-            .is_some_and(|(_, status)| self.restarts_at(status));
-        !self.is_done() && (restarts || self.step == Step::Reserve && self.only().is_some())
+        !self.is_done()
+            && (self.is_restarting() || self.step == Step::Reserve && self.only().is_some())
     }
 
     /// Prepares the chain for a round in which it is asked about.
@@ -178,17 +185,18 @@ impl Running {
     }
 
     /// Ends an attempt that holds intents but has no outcome yet, so that it holds nothing while an
-    /// earlier chain waits. Returns whether the attempt has anything left to release.
+    /// earlier chain waits. Returns whether the attempt has anything left to release. A chain that is
+    /// decided keeps its intents until its turn.
     pub(crate) fn step_back(&mut self) -> bool {
         let holds = self.step == Step::Gate || self.parts.iter().any(Part::is_reserved);
         if self.step >= Step::Follow || !holds {
-            return self.step == Step::Follow;
+            return self.step == Step::Follow && self.is_restarting();
         }
-        self.broken = Some((0, RESTARTED));
+        self.broken = self.reason().or(Some((0, RESTARTED)));
         if self.is_reserving() {
             let step = self.after_reserving();
             self.enter(step);
         }
-        true
+        !self.is_decided()
     }
 }

@@ -28,8 +28,7 @@ impl Running {
         let question = |(at, part): (usize, &Part)| {
             let is_due = part.is_open() && !part.is_left && only.is_none_or(|only| only == at);
             let reserve = || self.reserve(at, after, is_behind(part.group));
-            let defers = || self.step != Step::Follow && is_behind(part.group);
-            let resolve = |action| self.resolve(at, action, after, defers());
+            let resolve = |action| self.resolve(at, action, after, is_behind(part.group));
             match self.step {
                 Step::Reserve => (is_due && !part.is_abroad).then(reserve),
                 Step::ReserveAbroad => (is_due && part.is_abroad).then(reserve),
@@ -160,8 +159,13 @@ impl Running {
             status: status.into(),
             ..Resolve::default()
         };
-        if defers && !part.is_abroad && !is_planted(Mutant::PostsOutOfOrder) {
-            resolve = resolve.with_flags(Resolve::DEFERS);
+        let is_ordered = self.order.is_some() && !part.is_abroad && self.step < Step::Follow;
+        if is_ordered && !is_planted(Mutant::PostsOutOfOrder) {
+            resolve = resolve.with_flags(if defers {
+                Resolve::DEFERS
+            } else {
+                Resolve::FOLLOWS
+            });
         }
         if self.order.is_some() && status != 0 {
             resolve = resolve.blaming(&self.events[event]);
