@@ -184,11 +184,12 @@ pub(crate) fn unmapped_events(
     let is_unmapped = |event: &Transfer| {
         event.ledger.get() != 0 && keeps(event).is_none() && crossing::is_plain(event)
     };
+    let is_own = |event: &Transfer| keeps(event) == Some(true) || names_no_ledger(event);
     for batch in batches.iter().map(view::<Transfer>) {
         for range in chains(batch).filter(|chain| chain.len() > 1) {
             let chain = &batch[range.clone()];
             if chain.iter().any(is_unmapped)
-                && chain.iter().any(|event| keeps(event) == Some(true))
+                && chain.iter().any(is_own)
                 && !chain[chain.len() - 1].seen().linked
             {
                 let events = (start + range.start..).zip(chain.iter().copied());
