@@ -11,7 +11,7 @@ pub const BATCH_MAX: usize = 8_000;
 /// The number of faults after which the rest of a file is not read.
 const FAULTS_MAX: usize = 10;
 
-/// What the user has said about a file.
+/// The options that tell the reader how to interpret a file.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Options {

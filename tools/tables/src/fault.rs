@@ -11,9 +11,9 @@ pub struct Fault {
     pub line: Option<usize>,
     /// The name of the column, if the fault concerns one value.
     pub column: Option<&'static str>,
-    /// What is wrong, with the value.
+    /// The description of the error, which quotes the refused value if there is one.
     pub cause: String,
-    /// What the user can do about it.
+    /// The advice that tells the user how to correct the error.
     pub fix: String,
 }
 

@@ -43,7 +43,8 @@ pub(crate) struct Transacting<'a> {
     pub(crate) at: Timestamps,
     /// True if an earlier part of the same coordinator was left unfinished in this command.
     pub(crate) is_queued: bool,
-    /// Whether a chapter may have the number or an event's id of the part that is being reserved.
+    /// The id filter's result for the part that is being reserved. `No` means that no chapter
+    /// contains its transaction number or any of its event ids, so lookups can skip the chapters.
     pub(crate) sifted: Sifted,
 }
 

@@ -244,7 +244,8 @@ impl Resolve {
     /// The group records the decision, but adds the intent's rows only at the next request. Rows
     /// can thus keep the order of the client's batch, whichever group decides each chain.
     pub const DEFERS: u8 = 1;
-    /// The coordinator is still at work, so the intent's age begins anew. It goes with [`TELL`].
+    /// The request resets the intent's age, so that no resolver voids it while its coordinator is
+    /// still running. The flag takes effect only with the action [`TELL`].
     pub const RENEWS: u8 = 1 << 1;
     /// The earlier elements come earlier in the client's batch. If one of them is deferred, or was
     /// voided for another reason than it gives and may thus be tried again, this one is deferred too.

@@ -33,7 +33,7 @@ pub(crate) struct Order {
     pub(crate) fingerprint: u64,
     /// The number of earlier attempts.
     pub(crate) restarts: u32,
-    /// The number of those that have asked other regions.
+    /// The number of earlier attempts that sent requests to other regions.
     pub(crate) trips: u32,
     /// True if other regions are not asked again. The attempt only finds out whether a local group
     /// objects, as it does to a repeated chain, and otherwise gives the chain up.

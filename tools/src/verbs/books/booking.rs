@@ -1,4 +1,4 @@
-//! Sends accounts or transfers, and tells from the results what has become of each chain.
+//! Sends accounts or transfers, and derives each chain's outcome from its events' statuses.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -119,7 +119,7 @@ impl Booked for Transfer {
 /// The status of an event whose chain begins like a stored one, but which is not stored like this.
 const CHAIN_DIFFERS: &str = "exists_with_different_chain";
 
-/// What has become of a chain.
+/// The result of sending one chain: the ledger created it, already had it, or refused it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
     Created,
