@@ -63,9 +63,6 @@ pub(crate) const READ_BYTES_MAX: usize = 64 * MESSAGE_BYTES_MAX;
 pub(crate) const READ_REQUEST_BYTES_MAX: usize = REQUEST_BYTES_MAX / 2;
 /// The bytes of a request to read and of its sub-requests, up to which it counts as small.
 pub(crate) const READ_SMALL_BYTES: usize = 4096;
-/// The largest body of a lookup that begins without a claim. It holds 512 ids, whose lookup costs
-/// about as much as the request for a claim.
-pub(crate) const UNCLAIMED_BYTES_MAX: usize = 513 * 16;
 /// The interval at which a core is asked whether a slow read is still in progress.
 pub(crate) const PROBE_NS: u64 = PATIENCE_NS / 4;
 /// The size of the buffer pool for large client requests, which covers those in flight and those

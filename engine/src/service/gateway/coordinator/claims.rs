@@ -1,8 +1,8 @@
 //! Leaves a read to another gateway that already executes it.
 //!
 //! A TigerBeetle client sends each request to two gateways, and a slow one to the others too. It
-//! accepts the reply from any of them. So a gateway begins a read that may be slow only when it has
-//! the *claim* on the request ([`shard::shard::reads::claims`]), and otherwise ignores its copy.
+//! accepts the reply from any of them. So a gateway begins a read only when it has the *claim* on
+//! the request ([`shard::shard::reads::claims`]), and otherwise ignores its copy.
 //!
 //! - A claim is renewed while its read makes progress, so a gateway that is cut off loses it.
 //! - A claim outlasts its reply for a moment, because copies may still be on their way.
@@ -13,7 +13,6 @@
 use std::collections::hash_map::Entry;
 
 use bytes::Bytes;
-use ledger::instruction::operation::GET_BALANCES_AT;
 use net::checksum::crc;
 use net::request::{ReplyHead, RequestHead, Status};
 use raft::ids::Time;
@@ -48,11 +47,8 @@ impl Coordinator {
     pub(super) fn claim(&mut self, id: u64, now: Time, out: &mut Vec<Effect>) -> bool {
         let in_flight = &self.in_flight[&id];
         let (request, connection) = (in_flight.request, in_flight.connection);
-        let is_large = in_flight.body.len() > limits::UNCLAIMED_BYTES_MAX;
-        let may_be_slow = in_flight.shape().filters
-            || request.operation == GET_BALANCES_AT
-            || is_large && once::once(request.operation).is_none();
-        if !may_be_slow || self.place.is_none() || self.roster.members().len() == 1 {
+        let writes = once::once(request.operation).is_some();
+        if writes || self.place.is_none() || self.roster.members().len() == 1 {
             return false;
         }
         let head = RequestHead {

@@ -234,10 +234,9 @@ fn neither_a_client_with_the_same_id_nor_an_older_node_suppresses_a_read() {
 }
 
 #[test]
-fn only_a_large_lookup_waits_for_a_claim() {
-    for (ids, questions) in [(512, 0), (600, 1)] {
-        let mut cluster = Cluster::new();
-        cluster.look_up(0, ids);
-        assert_eq!((cluster.questions, cluster.begun.len()), (questions, 2));
-    }
+fn the_smallest_lookup_is_begun_once_too() {
+    let mut cluster = Cluster::new();
+    cluster.look_up(0, 1);
+    cluster.look_up(1, 1);
+    assert_eq!((cluster.questions, cluster.readers()), (2, vec![0, 0]));
 }
