@@ -285,8 +285,10 @@ impl Ledger {
             }
             Write::Resolve(asked) => {
                 let seen = asked.iter().map(|one| one.after.get());
-                let transfers = &self.books.transfers;
-                (asked.iter()).for_each(|one| transfers.prefetch_bucket(one.number.get()));
+                for number in asked.iter().map(|one| one.number.get()) {
+                    self.books.transfers.prefetch_bucket(number);
+                    self.books.transactions.intents.prefetch(number);
+                }
                 self.transact(seen, time, reply, |transacting, at| {
                     transacting.resolve(&asked[at])
                 });

@@ -10,6 +10,9 @@
 //! cluster restarts it. The number is therefore a hash of the client's random id, the request and
 //! the chain's events.
 //!
+//! The upper 24 bits of the hash depend only on the client and the request. A request's chains are
+//! thus neighbours in a group's sorted list of open transactions, which saves most cache misses.
+//!
 //! Two 76-bit hashes can collide. Groups detect that by the chain's fingerprint, which is an
 //! independent hash, and the chain is then retried under its next number.
 
@@ -25,6 +28,8 @@ use crate::mutants::{Mutant, is_planted};
 const HASHED: u128 = 1 << 95;
 /// The bits of a number that come from the hash.
 const HASH_BITS: u128 = (HASHED - 1) >> 19 << 19;
+/// The bits of the hash that the first attempts of all chains of one request share.
+const REQUEST_BITS: u128 = HASH_BITS >> 71 << 71;
 
 /// Returns the number of the first attempt of a chain. `request` is the session and its request
 /// number in one word, and `first` is the index of the chain's first event in the request.
@@ -47,7 +52,9 @@ pub fn first<'a>(
         first.into(),
         fingerprint,
     ];
-    hashed(cluster as u32, words.map(u64::to_le_bytes).as_flattened())
+    let words = words.map(u64::to_le_bytes);
+    let shared = xxh3_128(words[..3].as_flattened()) & REQUEST_BITS;
+    hashed(cluster as u32, words.as_flattened()) & !REQUEST_BITS | shared
 }
 
 /// Returns the number of the attempt after the one with this number.
@@ -100,6 +107,7 @@ fn a_number_depends_on_everything_that_tells_two_chains_apart() {
     all.sort_unstable();
     all.dedup();
     assert_eq!(all.len(), 7);
+    assert_eq!(usual >> 71, number(7, 1, 9, 6) >> 71);
     // Gateways of different versions must compute the same number.
-    assert_eq!(usual, 3_951_926_626_580_112_579_068_643_770_368);
+    assert_eq!(usual, 3_937_046_896_056_222_958_181_760_368_640);
 }

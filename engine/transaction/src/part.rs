@@ -72,7 +72,10 @@ impl Part {
 
     /// Returns whether the group's void blames no event, which means that no coordinator asked for it.
     pub(crate) fn was_abandoned(&self) -> bool {
-        self.state() == Some(State::Void) && self.answer.is_some_and(|one| one.first_group <= 1)
+        /// The hash that a void's record has in place of a failed event's.
+        const NO_CULPRIT: u64 = 1;
+        let blames_none = |answer: Answer| answer.first_group <= NO_CULPRIT;
+        self.state() == Some(State::Void) && self.answer.is_some_and(blames_none)
     }
 
     /// Returns the index in the chain of the event that an answer blames, which counts only the

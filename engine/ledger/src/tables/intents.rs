@@ -9,6 +9,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::memory::id_index::IdHasher;
 use crate::memory::id_map::IdMap;
+use crate::memory::prefetch::prefetch;
 use crate::records::row::Record;
 use crate::records::transaction::Context;
 use crate::records::transfer::Transfer;
@@ -138,6 +139,15 @@ impl Intents {
 
     pub(crate) fn get_mut(&mut self, number: u128) -> Option<&mut Intent> {
         self.open.get_mut(&number)
+    }
+
+    /// Prefetches what the end of an intent reads.
+    pub(crate) fn prefetch(&self, number: u128) {
+        if let Some(intent) = self.open.get(&number) {
+            prefetch(&intent.head);
+            intent.events.iter().take(2).for_each(prefetch);
+            intent.claims.iter().take(2).for_each(prefetch);
+        }
     }
 
     #[inline]
