@@ -243,7 +243,7 @@ fn table<const N: usize>(rows: &[[String; N]]) -> String {
 
 /// Parses the id of an account or a transfer.
 pub(super) fn parse_id(text: &str) -> Result<u128, String> {
-    let id = tables::numbers::whole(text).ok();
+    let id = tables::numbers::plain(text.trim());
     id.filter(|id| (1..u128::MAX).contains(id)).ok_or_else(|| {
         "expected an id above 0, as in 1001, in hexadecimal with 0x, as in 0x3e9, or a UUID"
             .to_owned()
@@ -262,7 +262,9 @@ mod tests {
         let most = u128::MAX - 1;
         assert_eq!(parse_id(&most.to_string()), Ok(most));
         assert_eq!(parse_id(&format!("{most:#x}")), Ok(most));
-        for wrong in ["", "0", "-1", "+1", "3e9", "0x", "0x+1", "1.5", "1 2"] {
+        for wrong in [
+            "", "0", "-1", "+1", "3e9", "0x", "0x+1", "1.5", "1 2", "1,002",
+        ] {
             assert!(parse_id(wrong).is_err(), "{wrong}");
         }
         assert!(parse_id(&u128::MAX.to_string()).is_err(), "no id");

@@ -122,8 +122,8 @@ fn for_clap(fault: Fault) -> String {
     format!("{}; {}", fault.cause, fault.fix)
 }
 
-fn parse_number(text: &str) -> Result<u128, String> {
-    numbers::whole(text).map_err(for_clap)
+fn parse_number(text: &str) -> Result<u128, &'static str> {
+    numbers::plain(text).ok_or("expected a whole number, hexadecimal digits after 0x, or a UUID")
 }
 
 /// Returns the error for a report that would be too long. `fix` says how to ask for less.

@@ -8,9 +8,7 @@ use serde_json::Value;
 use crate::events::Builder;
 use crate::fault::Fault;
 use crate::fields::Event;
-
-/// The largest integer that a double distinguishes from its neighbours.
-const EXACT_MAX: u64 = (1 << 53) - 1;
+use crate::numbers::EXACT_MAX;
 
 /// The members of an object, including those whose name is repeated.
 struct Object(Vec<(String, Value)>);

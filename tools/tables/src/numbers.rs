@@ -5,6 +5,9 @@ use crate::fault::Fault;
 /// The number of digits that a spreadsheet keeps of a number. It replaces the others by zeros.
 pub const SPREADSHEET_DIGITS: usize = 15;
 
+/// The largest integer that a double distinguishes from its neighbours.
+pub const EXACT_MAX: u64 = (1 << 53) - 1;
+
 /// The characters that can stand between the thousands of a number.
 const SEPARATORS: [char; 9] = [
     ',', '.', ' ', '\u{a0}', '\u{202f}', '\u{2009}', '\'', '’', '_',
@@ -132,25 +135,43 @@ fn too_large(text: &str) -> Fault {
     Fault::of_value(text, "needs more than 128 bits", "use a smaller number")
 }
 
-/// Parses an id or another whole number: in decimal, in hexadecimal with `0x`, or as a UUID.
+fn hexadecimal(digits: &str) -> Option<u128> {
+    let is_valid = digits.bytes().all(|one| one.is_ascii_hexdigit());
+    u128::from_str_radix(digits, 16).ok().filter(|_| is_valid)
+}
+
+/// Parses a UUID in its usual form, with hyphens.
+#[must_use]
+pub fn uuid(text: &str) -> Option<u128> {
+    let is_uuid = text.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
+    is_uuid.then(|| hexadecimal(&text.replace('-', "")))?
+}
+
+/// Parses a whole number without separators: in decimal, in hexadecimal with `0x`, or as a UUID.
+#[must_use]
+pub fn plain(text: &str) -> Option<u128> {
+    match text.strip_prefix("0x").or(text.strip_prefix("0X")) {
+        Some(digits) => hexadecimal(digits),
+        None if is_digits(text) => text.parse().ok(),
+        None => uuid(text),
+    }
+}
+
+/// Parses an id or another whole number in a cell, where it may also have marks between thousands.
 ///
 /// # Errors
 /// Fails if the text is no such number, or has two readings.
 pub fn whole(cell: &str) -> Result<u128, Fault> {
     const FIX: &str = "write a whole number, hexadecimal digits after 0x, or a UUID";
     let text = bare(cell);
-    if is_digits(text) {
-        return text.parse().map_err(|_| too_large(text));
+    let digits = text.strip_prefix("0x").or(text.strip_prefix("0X"));
+    let is_hexadecimal =
+        |digits: &str| !digits.is_empty() && digits.bytes().all(|one| one.is_ascii_hexdigit());
+    if is_digits(text) || digits.is_some_and(is_hexadecimal) {
+        return plain(text).ok_or_else(|| too_large(text));
     }
-    let is_uuid = text.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
-    let hexadecimal = match is_uuid {
-        true => Some(text.replace('-', "")),
-        false => (text.strip_prefix("0x").or(text.strip_prefix("0X"))).map(str::to_owned),
-    };
-    let is_valid =
-        |digits: &String| !digits.is_empty() && digits.bytes().all(|one| one.is_ascii_hexdigit());
-    if let Some(digits) = hexadecimal.filter(is_valid) {
-        return u128::from_str_radix(&digits, 16).map_err(|_| too_large(text));
+    if let Some(value) = uuid(text) {
+        return Ok(value);
     }
     // A long number with decimals has passed through a floating-point number.
     let mut all = readings(text, &MARKS);
