@@ -1,15 +1,23 @@
 //! Reads a group's change stream (change data capture): every transfer, expiry and change of a
-//! credit limit, in the order in which the group applied them.
+//! credit limit, in the order in which the group applied them. A [`Stream`] joins the changes and the
+//! new accounts of all groups.
 
 mod cursor;
+mod position;
+mod stream;
 
+use bytes::Bytes;
 use ledger::change::{Change, ChangesFilter};
 use ledger::instruction::operation::GET_CHANGES;
+use ledger::limits::CHANGES_MAX;
+use net::request::Status;
 use raft::ids::GroupId;
-use zerocopy::{FromBytes, FromZeros, IntoBytes};
+use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout};
 
 use crate::client::{Client, ClientError};
 pub use crate::service::changes::cursor::Cursor;
+pub use crate::service::changes::position::Position;
+pub use crate::service::changes::stream::{Event, Stream};
 
 /// The reason why changes could not be read.
 #[derive(Debug, thiserror::Error)]
@@ -24,6 +32,12 @@ pub enum ChangesError {
          cursor is that of another group or cluster; read it again from an earlier cursor"
     )]
     UnknownCursor(Cursor),
+    /// This group does not contain the last event that a [`Position`] has seen of it.
+    #[error(
+        "group {0} does not contain what this cursor has seen of it: the ledger was restored from a \
+         backup, or the cursor is that of another cluster; read it again from an earlier cursor"
+    )]
+    UnknownPosition(GroupId),
 }
 
 impl Client {
@@ -39,17 +53,57 @@ impl Client {
         group: GroupId,
         after: Option<Cursor>,
     ) -> Result<Vec<(Change, Cursor)>, ChangesError> {
-        let mut read = |number: u64, limit: u32| {
+        self.changes_after(group, after, CHANGES_MAX)
+    }
+}
+
+impl Source for Client {
+    fn query(&mut self, group: GroupId, operation: u8, body: &[u8]) -> Result<Bytes, ClientError> {
+        self.request(group, operation, body.to_vec())
+    }
+}
+
+/// A place from which the ledgers of groups can be read: a cluster, or a copy from its backup.
+pub trait Source {
+    /// Executes a read in one group, and returns its reply.
+    ///
+    /// # Errors
+    /// Fails if the group cannot be read.
+    fn query(&mut self, group: GroupId, operation: u8, body: &[u8]) -> Result<Bytes, ClientError>;
+
+    /// Executes a read whose reply is a list of records.
+    ///
+    /// # Errors
+    /// Fails like [`Self::query`], and if the reply is no such list.
+    fn records<R: FromBytes + Immutable + KnownLayout + Clone>(
+        &mut self,
+        group: GroupId,
+        operation: u8,
+        body: &[u8],
+    ) -> Result<Vec<R>, ClientError> {
+        let reply = self.query(group, operation, body)?;
+        let records = <[R]>::ref_from_bytes(&reply).map(<[R]>::to_vec);
+        records.map_err(|_| ClientError::Refused(Status::Malformed))
+    }
+
+    /// Acts as [`Client::changes`], but returns at most `most` changes. If `most` is below
+    /// [`CHANGES_MAX`], a shorter list means that the group has no further change yet.
+    ///
+    /// # Errors
+    /// Fails like [`Client::changes`].
+    fn changes_after(
+        &mut self,
+        group: GroupId,
+        after: Option<Cursor>,
+        most: usize,
+    ) -> Result<Vec<(Change, Cursor)>, ChangesError> {
+        let mut read = |number: u64, limit: usize| {
             let mut filter = ChangesFilter::new_zeroed();
-            (filter.number_min, filter.limit) = (number.into(), limit.into());
-            let reply = self.request(group, GET_CHANGES, filter.as_bytes().to_vec())?;
-            Ok::<_, ClientError>(
-                <[Change]>::ref_from_bytes(&reply)
-                    .unwrap_or_default()
-                    .to_vec(),
-            )
+            (filter.number_min, filter.limit) = (number.into(), (limit as u32).into());
+            self.records::<Change>(group, GET_CHANGES, filter.as_bytes())
         };
-        let mut page = read(after.map_or(0, |after| after.next() - 1), u32::MAX)?.into_iter();
+        let limit = most.min(CHANGES_MAX) + usize::from(after.is_some());
+        let mut page = read(after.map_or(0, |after| after.next() - 1), limit)?.into_iter();
         let mut anchor = None;
         if let Some(after) = after {
             let found = page.next().ok_or(ChangesError::UnknownCursor(after))?;

@@ -379,3 +379,24 @@ fn explain(reason: Reason) -> &'static str {
         Reason::ReleaseMismatch => "the session was registered by another release",
     }
 }
+
+#[test]
+fn reads_that_nobody_waits_for_leave_the_queue_and_writes_stay() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let layout = Layout::single_node(1, silent.local_addr().expect("it is bound"), 1);
+    let client = LedgerClient::new(layout).expect("its thread starts");
+    let kept = client.lookup_accounts(&[1]).expect("there is room");
+    drop(client.create_accounts(&[Account::new(1, 1, 1)]));
+    drop(client.lookup_accounts(&[1; 100]));
+    let (clock, used) = (
+        crate::config::clock::SystemClock,
+        size_of::<u128>() + size_of::<Account>(),
+    );
+    let deadline = clock.now().plus(60_000_000_000);
+    while QUEUE_BYTES_MAX - client.room() > used {
+        assert!(clock.now() < deadline, "the read is still queued");
+        std::thread::yield_now();
+    }
+    assert_eq!(QUEUE_BYTES_MAX - client.room(), used);
+    drop(kept);
+}

@@ -44,7 +44,7 @@ impl Slot {
     }
 }
 
-/// The future result of a call. Dropping it discards the result but does not cancel the call.
+/// The future result of a call. Dropping it cancels a read, but not a write.
 #[derive(Debug)]
 #[must_use = "a call that nobody waits for may have failed"]
 pub struct Pending<R> {

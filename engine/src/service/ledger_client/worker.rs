@@ -7,6 +7,7 @@
 //! - Calls are sent in order. Consecutive waiting calls of the same operation share a request.
 //! - If no session can be registered, or every node refuses permanently, all waiting calls fail at
 //!   once.
+//! - A read that nobody waits for is dropped, and the cores stop working on it.
 
 use std::collections::VecDeque;
 use std::io::{self, Read};
@@ -15,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use ledger::operations::selection;
+use ledger::operations::{Operation, selection};
 use mio::{Events, Poll, Token, Waker};
 use net::client::ClientError;
 use net::request::ReplyHead;
@@ -74,6 +75,12 @@ impl Ask {
             slot,
         };
         (ask, pending)
+    }
+
+    /// Returns true if the call is a read whose caller no longer waits for it.
+    fn is_abandoned(&self) -> bool {
+        let writes = || Operation::find(self.operation).is_some_and(|row| row.writes);
+        Arc::strong_count(&self.slot) == 1 && !writes()
     }
 }
 
@@ -207,6 +214,8 @@ struct Work {
     /// The search for nodes. It also keeps the certificate watcher alive, so that replaced
     /// certificates are reloaded.
     search: Search,
+    /// The time at which the worker last looked for abandoned reads.
+    swept_at: Time,
 }
 
 impl Work {
@@ -249,6 +258,7 @@ impl Work {
             effects: Vec::new(),
             identity: identity.wrapping_add(LANES as u128),
             search: discovery.search(),
+            swept_at: Time(0),
         }
     }
 
@@ -266,6 +276,7 @@ impl Work {
                     self.read(upstream, now);
                 }
             }
+            self.drop_abandoned_reads(now);
             self.coordinator.tick(false, now, &mut self.effects);
             self.coordinator.sweep(now);
             for id in self.upstreams.take_unsent(now) {
@@ -282,6 +293,27 @@ impl Work {
             ask.slot.put(Err(LedgerClientError::Closed));
         }
         close(&self.shared);
+    }
+
+    fn drop_abandoned_reads(&mut self, now: Time) {
+        if Duration::from_nanos(now.since(self.swept_at)) < LOOK {
+            return;
+        }
+        self.swept_at = now;
+        let mut queue = self.shared.queue();
+        queue.asks.retain(|ask| !ask.is_abandoned());
+        queue.bytes = queue.asks.iter().map(|ask| ask.elements.len()).sum();
+        drop(queue);
+        // The gateways' protocol has no way to cancel a request.
+        if matches!(self.route, Route::Gateways(_)) {
+            return;
+        }
+        for lane in &mut self.lanes {
+            if !lane.asks.is_empty() && lane.asks.iter().all(Ask::is_abandoned) {
+                self.coordinator.gone(lane.id);
+                (lane.busy, lane.asks) = (false, Vec::new());
+            }
+        }
     }
 
     /// Follows membership changes, and searches for the nodes while a request is overdue.

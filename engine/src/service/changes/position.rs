@@ -1,0 +1,118 @@
+//! A reader's position in the changes of all groups, which it stores as one text.
+//!
+//! ```text
+//! 0_120000-0-5f3c09d1a2b47e66_1798520000000000000-1a2b3c4d.3__1798520000000000007-99e0c1d2
+//! ```
+//!
+//! Points separate the groups that the reader has seen something of. Each has its number, the
+//! [`Cursor`] of its last change, and the timestamp and a hash of its last account. The position
+//! before everything is written `start`.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+use ledger::account::Account;
+use xxhash_rust::xxh3::xxh3_64;
+use zerocopy::IntoBytes;
+
+use crate::service::changes::cursor::Cursor;
+
+const START: &str = "start";
+
+/// The position immediately after one event of a [`Stream`](super::Stream).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Position(pub(super) BTreeMap<u64, InGroup>);
+
+/// The last change and the last account that the reader has seen of one group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct InGroup {
+    pub(super) change: Option<Cursor>,
+    pub(super) account: Option<AccountMark>,
+}
+
+/// The identity of an account, with which a reader notices that a restore has removed it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct AccountMark {
+    pub(super) timestamp: u64,
+    hash: u32,
+}
+
+impl AccountMark {
+    pub(super) fn of(account: &Account) -> Self {
+        Self {
+            timestamp: account.timestamp.get(),
+            hash: xxh3_64(account.id.as_bytes()) as u32,
+        }
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let (timestamp, hash) = text.split_once('-').filter(|(_, hash)| hash.len() == 8)?;
+        Some(Self {
+            timestamp: timestamp.parse().ok()?,
+            hash: u32::from_str_radix(hash, 16).ok()?,
+        })
+    }
+}
+
+impl fmt::Display for Position {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.0.is_empty() {
+            return f.write_str(START);
+        }
+        for (at, (group, seen)) in self.0.iter().enumerate() {
+            write!(f, "{}{group}_", if at > 0 { "." } else { "" })?;
+            seen.change.iter().try_for_each(|cursor| cursor.fmt(f))?;
+            f.write_str("_")?;
+            if let Some(AccountMark { timestamp, hash }) = seen.account {
+                write!(f, "{timestamp}-{hash:08x}")?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl FromStr for Position {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        fn optional<T>(text: &str, parse: impl Fn(&str) -> Option<T>) -> Option<Option<T>> {
+            match text {
+                "" => Some(None),
+                _ => parse(text).map(Some),
+            }
+        }
+        let group = |piece: &str| {
+            let (group, rest) = piece.split_once('_')?;
+            let (change, account) = rest.split_once('_')?;
+            let change = optional(change, |text| text.parse().ok())?;
+            let account = optional(account, AccountMark::parse)?;
+            Some((group.parse().ok()?, InGroup { change, account }))
+        };
+        match text {
+            START => Ok(Self::default()),
+            _ => (text.split('.').map(group).collect::<Option<_>>().map(Self))
+                .ok_or("give the whole field \"cursor\" as it was printed, or \"start\""),
+        }
+    }
+}
+
+#[test]
+fn a_position_is_read_as_it_is_printed_and_other_text_is_refused() {
+    let both = "0_12-3-00000000000000ff_17-0000000a.3__18-0000000b.4_1-0-00000000000000ff_";
+    for text in [START, both] {
+        let printed = text.parse::<Position>().map(|one| one.to_string());
+        assert_eq!(printed.as_deref(), Ok(text));
+    }
+    for wrong in [
+        "",
+        "0",
+        "0_",
+        "12-3-00000000000000ff",
+        "0__17-0a",
+        "0__.",
+        "x__",
+    ] {
+        assert!(wrong.parse::<Position>().is_err(), "{wrong}");
+    }
+}

@@ -1,0 +1,236 @@
+//! One stream with the new accounts and the changes of all groups.
+//!
+//! - Each group's changes come in the order in which it applied them, and an account comes before
+//!   every change that names it.
+//! - Among the groups, the oldest event that has been read comes first. An idle group is not waited
+//!   for, so the timestamps of different groups can go back.
+//! - Every read of a group starts at the last event that was returned, and fails if that is gone.
+
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, VecDeque};
+
+use ledger::account::{Account, AccountFlags};
+use ledger::change::{Change, ChangeEvent};
+use ledger::filter::QueryFilter;
+use ledger::instruction::operation::QUERY_ACCOUNTS;
+use ledger::limits::CHANGES_MAX;
+use raft::ids::GroupId;
+use zerocopy::{FromZeros, IntoBytes};
+
+use crate::service::changes::cursor::Cursor;
+use crate::service::changes::position::{AccountMark, InGroup, Position};
+use crate::service::changes::{ChangesError, Source};
+
+/// The fewest changes that a read of one group asks for.
+const PAGE_MIN: usize = 16;
+
+/// The creation of an account, or a change.
+#[derive(Clone, Copy, Debug)]
+pub struct Event(Happened);
+
+#[derive(Clone, Copy, Debug)]
+#[expect(clippy::large_enum_variant, reason = "nearly all events are changes")]
+enum Happened {
+    Account(Account),
+    Change(Change, Cursor),
+}
+
+impl Event {
+    /// Returns the new account, without the balances and the flag `closed`, which change later.
+    #[must_use]
+    pub const fn account(&self) -> Option<&Account> {
+        match &self.0 {
+            Happened::Account(account) => Some(account),
+            Happened::Change(..) => None,
+        }
+    }
+
+    /// Returns the transfer, the expiry, the change of a credit limit, or the spent id.
+    #[must_use]
+    pub const fn change(&self) -> Option<&ChangeEvent> {
+        match &self.0 {
+            Happened::Account(_) => None,
+            Happened::Change(change, _) => Some(&change.event),
+        }
+    }
+
+    /// Returns the event's timestamp, or 0 for a spent id.
+    #[must_use]
+    pub const fn timestamp(&self) -> u64 {
+        match &self.0 {
+            Happened::Account(account) => account.timestamp.get(),
+            Happened::Change(change, _) => change.event.timestamp.get(),
+        }
+    }
+
+    fn of_account(account: &Account) -> Self {
+        let mut created = *account;
+        created.flags = account.flags().without(AccountFlags::CLOSED).0.into();
+        (created.debits_pending, created.debits_posted) = Default::default();
+        (created.credits_pending, created.credits_posted) = Default::default();
+        Self(Happened::Account(created))
+    }
+}
+
+/// The events of one group that have been read and not yet returned.
+#[derive(Debug, Default)]
+struct Page {
+    events: VecDeque<Event>,
+    /// True if the group may have had more events than the page holds.
+    is_full: bool,
+}
+
+/// A reader of the events of all groups of a cluster.
+#[derive(Debug)]
+pub struct Stream {
+    position: Position,
+    pages: Vec<Page>,
+    page_rows: usize,
+    /// The groups that have events in their page, by the timestamp of the first.
+    ready: BinaryHeap<Reverse<(u64, usize)>>,
+    /// The groups that are read before the next event is chosen.
+    due: Vec<usize>,
+    /// The groups that had no more events when they were last read.
+    idle: Vec<usize>,
+    /// The number of full pages that were used up since the idle groups were last read.
+    full_pages: usize,
+}
+
+impl Stream {
+    /// Creates a stream that continues after a position. It reads about `ahead` changes ahead, over
+    /// all groups together.
+    ///
+    /// # Errors
+    /// Returns `UnknownPosition` if the position names a group that the cluster does not have.
+    pub fn new(groups: u64, after: Position, ahead: usize) -> Result<Self, ChangesError> {
+        if let Some((group, _)) = after.0.range(groups..).next() {
+            return Err(ChangesError::UnknownPosition(GroupId(*group)));
+        }
+        let groups = groups as usize;
+        Ok(Self {
+            position: after,
+            pages: Vec::from_iter((0..groups).map(|_| Page::default())),
+            page_rows: (ahead / groups.max(1)).clamp(PAGE_MIN, CHANGES_MAX - 1),
+            ready: BinaryHeap::new(),
+            due: (0..groups).collect(),
+            idle: Vec::new(),
+            full_pages: 0,
+        })
+    }
+
+    /// Returns the position after the last event that was returned.
+    #[must_use]
+    pub const fn position(&self) -> &Position {
+        &self.position
+    }
+
+    /// Returns the next event with its group, or `None` if no group had another one when it was last
+    /// read. The next call then reads all groups again.
+    ///
+    /// # Errors
+    /// Returns `UnknownPosition` if a group has gone back in time behind the position. After the
+    /// error `Client`, the call can be repeated.
+    pub fn read(
+        &mut self,
+        source: &mut impl Source,
+    ) -> Result<Option<(GroupId, Event)>, ChangesError> {
+        while let Some(&group) = self.due.last() {
+            let seen = self
+                .position
+                .0
+                .get(&(group as u64))
+                .copied()
+                .unwrap_or_default();
+            self.pages[group] = read_page(source, GroupId(group as u64), seen, self.page_rows)?;
+            self.due.pop();
+            self.schedule(group);
+        }
+        let Some(Reverse((_, group))) = self.ready.pop() else {
+            self.due.append(&mut self.idle);
+            return Ok(None);
+        };
+        let event = self.pages[group].events.pop_front();
+        let event = event.expect("a group is ready while its page has events");
+        let seen = self.position.0.entry(group as u64).or_default();
+        match &event.0 {
+            Happened::Account(account) => seen.account = Some(AccountMark::of(account)),
+            Happened::Change(_, cursor) => seen.change = Some(*cursor),
+        }
+        self.schedule(group);
+        Ok(Some((GroupId(group as u64), event)))
+    }
+
+    /// Puts a group into the list that fits the rest of its page.
+    fn schedule(&mut self, group: usize) {
+        let page = &self.pages[group];
+        match page.events.front() {
+            Some(first) => self.ready.push(Reverse((first.timestamp(), group))),
+            None if page.is_full => {
+                self.due.push(group);
+                self.full_pages += 1;
+            }
+            None => self.idle.push(group),
+        }
+        // A group that is always ahead of the reader must not keep the idle ones from being read.
+        if self.full_pages >= self.pages.len() {
+            self.due.append(&mut self.idle);
+            self.full_pages = 0;
+        }
+    }
+}
+
+/// Reads at most `rows` changes of a group and as many accounts, and merges them by time.
+fn read_page(
+    source: &mut impl Source,
+    group: GroupId,
+    seen: InGroup,
+    rows: usize,
+) -> Result<Page, ChangesError> {
+    let unknown = ChangesError::UnknownPosition(group);
+    let changes = match source.changes_after(group, seen.change, rows) {
+        Err(ChangesError::UnknownCursor(_)) => return Err(unknown),
+        changes => changes?,
+    };
+    // The accounts are read second, so they include all that the changes name.
+    let (mut filter, first) = (
+        QueryFilter::new_zeroed(),
+        seen.account.map(|mark| mark.timestamp),
+    );
+    filter.timestamp_min = first.unwrap_or(0).into();
+    filter.limit = (rows as u32 + u32::from(first.is_some())).into();
+    if changes.len() == rows {
+        let times = changes
+            .iter()
+            .map(|(change, _)| change.event.timestamp.get());
+        filter.timestamp_max = times.chain(first).fold(1, u64::max).into();
+    }
+    let accounts: Vec<Account> = source.records(group, QUERY_ACCOUNTS, filter.as_bytes())?;
+    let mut accounts = &accounts[..];
+    if seen.account.is_some() && accounts.split_off_first().map(AccountMark::of) != seen.account {
+        return Err(unknown);
+    }
+    let mut page = Page {
+        events: VecDeque::with_capacity(changes.len() + accounts.len()),
+        is_full: changes.len() == rows || accounts.len() == rows,
+    };
+    // A change after a full page of accounts may name an account that has not been read.
+    let known_until = accounts
+        .get(rows - 1)
+        .map_or(u64::MAX, |last| last.timestamp.get());
+    let mut accounts = accounts.iter().map(Event::of_account).peekable();
+    for (change, cursor) in changes {
+        let event = Event(Happened::Change(change, cursor));
+        if event.timestamp() > known_until {
+            break;
+        }
+        let is_earlier = |account: &Event| account.timestamp() <= event.timestamp();
+        page.events
+            .extend(std::iter::from_fn(|| accounts.next_if(is_earlier)));
+        page.events.push_back(event);
+    }
+    page.events.extend(accounts);
+    Ok(page)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,161 @@
+//! Tests the stream against real ledgers, with readers that are interrupted at random.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use ledger::instruction::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
+use ledger::ledger::Ledger;
+use ledger::limits::Limits;
+use ledger::transfer::Transfer;
+use net::dice::Dice;
+use raft::ids::Index;
+use raft::state_machine::{Command, StateMachine};
+
+use super::*;
+use crate::client::ClientError;
+
+const GROUPS: u64 = 3;
+
+/// The ledgers of a cluster, and all ids that were given to them.
+struct Bank {
+    ledgers: Vec<Ledger>,
+    accounts: Vec<Vec<u128>>,
+    last_id: u128,
+}
+
+impl Source for Bank {
+    fn query(&mut self, group: GroupId, operation: u8, body: &[u8]) -> Result<Bytes, ClientError> {
+        let mut reply = Vec::new();
+        self.ledgers[group.0 as usize].query(operation, body, &mut reply);
+        Ok(reply.into())
+    }
+}
+
+impl Bank {
+    fn new() -> Self {
+        let ledger = |_| Ledger::new(Limits::default()).expect("the limits are valid");
+        Self {
+            ledgers: (0..GROUPS).map(ledger).collect(),
+            accounts: vec![Vec::new(); GROUPS as usize],
+            last_id: 0,
+        }
+    }
+
+    /// Creates an account, or else a transfer between the group's first and last account. Without
+    /// two accounts, the transfer fails and spends its id.
+    fn add(&mut self, group: usize, is_account: bool) {
+        self.last_id += 1;
+        let (id, accounts) = (self.last_id, &mut self.accounts[group]);
+        let (debit, credit) = match accounts[..] {
+            [first, .., last] => (first, last),
+            _ => (1 << 70, 1 << 71),
+        };
+        let (account, transfer) = (
+            Account::new(id, 1, 1),
+            Transfer::new(id, 1, 1).between(debit, credit),
+        );
+        accounts.extend(is_account.then_some(id));
+        let command = Command {
+            index: Index(id as u64),
+            time: 1_000 * id as u64,
+            operation: if is_account {
+                CREATE_ACCOUNTS
+            } else {
+                CREATE_TRANSFERS
+            },
+            payload: if is_account {
+                account.as_bytes()
+            } else {
+                transfer.as_bytes()
+            },
+        };
+        self.ledgers[group].apply(command, &mut Vec::new());
+    }
+
+    fn read_all(&mut self, after: &Position) -> Result<Position, ChangesError> {
+        let mut stream = Stream::new(GROUPS, after.clone(), 1)?;
+        while stream.read(self)?.is_some() {}
+        Ok(stream.position)
+    }
+}
+
+fn id_of(event: &Event) -> u128 {
+    let of_change = event.change().map(|change| change.transfer_id);
+    (event.account().map(|account| account.id).or(of_change)).map_or(0, Into::into)
+}
+
+#[test]
+fn an_interrupted_reader_gets_every_event_once_and_each_account_before_its_transfers() {
+    for seed in 0..40 {
+        let (mut dice, mut bank, mut seen) = (Dice::new(seed), Bank::new(), BTreeSet::new());
+        let mut stream = Stream::new(GROUPS, Position::default(), 1).expect("it is the start");
+        for round in (0..30).rev() {
+            let (group, is_account) = (dice.below(GROUPS) as usize, dice.below(2) == 0);
+            (0..dice.below(70)).for_each(|_| bank.add(group, is_account));
+            if dice.below(2) == 0 || round == 0 {
+                let stored = stream
+                    .position()
+                    .to_string()
+                    .parse()
+                    .expect("it was printed");
+                stream = Stream::new(GROUPS, stored, 1).expect("it has these groups");
+            }
+            for _ in 0..if round == 0 { u64::MAX } else { dice.below(50) } {
+                let Some((_, event)) = stream.read(&mut bank).expect("nothing is lost") else {
+                    break;
+                };
+                assert!(seen.insert(id_of(&event)), "seed {seed}: {event:?}");
+                let named = event.change().map_or(0, |one| one.credit_account.id.get());
+                assert!(
+                    named == 0 || seen.contains(&named),
+                    "seed {seed}: {event:?}"
+                );
+            }
+        }
+        assert_eq!(seen, (1..=bank.last_id).collect(), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_busy_group_does_not_starve_an_idle_one() {
+    let mut bank = Bank::new();
+    let mut stream = Stream::new(GROUPS, Position::default(), 1).expect("it is the start");
+    (0..100).for_each(|_| bank.add(0, true));
+    stream.read(&mut bank).expect("it can be read");
+    bank.add(1, true);
+    let has_come = (0..200).any(|_| {
+        bank.add(0, true);
+        let next = stream.read(&mut bank).expect("it can be read");
+        next.is_some_and(|(group, _)| group == GroupId(1))
+    });
+    assert!(has_come);
+}
+
+#[test]
+fn a_position_after_a_lost_account_or_a_lost_transfer_is_refused() {
+    let backup = || {
+        let mut bank = Bank::new();
+        (0..3).for_each(|at| bank.add(1, at < 2));
+        bank
+    };
+    let kept = backup()
+        .read_all(&Position::default())
+        .expect("it can be read");
+    for is_account in [true, false] {
+        let (mut lost, mut restored) = (backup(), backup());
+        lost.add(1, is_account);
+        let ahead = lost.read_all(&kept).expect("it can be read");
+        // The second attempt finds another event at the same place.
+        for _ in 0..2 {
+            let refused = restored.read_all(&ahead);
+            assert!(matches!(
+                refused,
+                Err(ChangesError::UnknownPosition(GroupId(1)))
+            ));
+            restored.last_id += 1;
+            restored.add(1, is_account);
+        }
+        assert!(restored.read_all(&kept).is_ok());
+    }
+    assert!(Stream::new(1, kept, 1).is_err());
+}
