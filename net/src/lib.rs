@@ -13,6 +13,7 @@
 //! envelope  request  inspect  refusal    the heads of the kinds of frames
 //! client   session                       the client's side of a connection
 //! placement                              the assignment of groups to cores and nodes
+//! sites                                  cities, and a model of the round trips between them
 //! tls                                    mutual TLS, and the rights that certificates grant
 //! tigerbeetle                            TigerBeetle's client protocol
 //! ```
@@ -55,6 +56,7 @@ pub mod pool;
 pub mod refusal;
 pub mod request;
 pub mod session;
+pub mod sites;
 mod slots;
 pub mod tigerbeetle;
 pub mod tls;

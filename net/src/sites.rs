@@ -1,6 +1,32 @@
-//! The names and coordinates of data centres, for maps without measured round-trip times.
+//! The names and coordinates of data centres, and a model of the round-trip times between them.
 //!
-//! Latitude and longitude are in degrees with two decimals, which is accurate to about a kilometre.
+//! - Latitude and longitude are in degrees with two decimals, which is accurate to about a kilometre.
+//! - The model gives 1 ms plus 0.0206 ms for each kilometre of great-circle distance. That is the
+//!   speed of light in fibre (204.2 km/ms), there and back, with a route factor of 2.1. Of 9,900
+//!   measured pairs, half are between 0.84 and 1.34 times the model.
+
+const EARTH_RADIUS_KM: f64 = 6_371.0;
+/// The constant part of a modelled round trip, and below it the part per kilometre.
+const MODEL_BASE_MS: f64 = 1.0;
+const MODEL_MS_PER_KM: f64 = 0.0206;
+
+/// Returns the modelled round-trip time between two locations, given as latitude and longitude, or
+/// `None` if they are the same site.
+#[must_use]
+pub fn modelled_ns(one: (f64, f64), other: (f64, f64)) -> Option<u64> {
+    let kilometres = great_circle_km(one, other);
+    // Rounding to microseconds keeps runs reproducible, because the last bits of a sine depend on
+    // the maths library.
+    let micros = ((MODEL_BASE_MS + MODEL_MS_PER_KM * kilometres) * 1e3).round() as u64;
+    (kilometres >= 1.0).then_some(micros * 1_000)
+}
+
+fn great_circle_km(one: (f64, f64), other: (f64, f64)) -> f64 {
+    let [lat, lon, other_lat, other_lon] = [one.0, one.1, other.0, other.1].map(f64::to_radians);
+    let half = |angle: f64| (angle / 2.0).sin().powi(2);
+    let chord = half(other_lat - lat) + lat.cos() * other_lat.cos() * half(other_lon - lon);
+    2.0 * EARTH_RADIUS_KM * chord.sqrt().asin()
+}
 
 /// A site: name, latitude, longitude.
 pub type Site = (&'static str, f64, f64);
@@ -107,6 +133,12 @@ pub const BANK100: [Site; 100] = [
     ("Brisbane", -27.47, 153.03),
     ("Perth", -31.95, 115.86),
     ("Auckland", -36.84, 174.74),
+];
+
+/// The ISO 3166 codes of the countries of [`BANK20X5`], in its order.
+pub const BANK20X5_COUNTRIES: [&str; 20] = [
+    "us", "ca", "mx", "br", "co", "gb", "de", "fr", "ch", "es", "tr", "sa", "ae", "in", "cn", "jp",
+    "sg", "au", "za", "ng",
 ];
 
 /// Twenty countries with five data centres each.

@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! stream        a plain or encrypted socket, which transports and clients read and write
+//! handshake     the same checks for a server that brings its own streams
 //! credentials   this process's certificate and authorities, which can be replaced at run time
 //! verifier      validates the other side's certificate: name, authority, dates, key usage
 //! trust         ends open connections whose certificate is no longer valid
@@ -26,6 +27,7 @@ pub mod certificate;
 pub mod credentials;
 mod diagnosis;
 pub mod fault;
+pub mod handshake;
 pub mod name;
 pub mod pass;
 pub mod revoked;

@@ -292,13 +292,21 @@ impl Credentials {
         &self,
         protocol: Protocol,
     ) -> Result<(Arc<ServerConfig>, Arc<Examiner>), rustls::Error> {
+        self.server_of(protocol.alpn())
+    }
+
+    /// Acts as `server`, for the protocol with this ALPN name.
+    pub(super) fn server_of(
+        &self,
+        alpn: Vec<u8>,
+    ) -> Result<(Arc<ServerConfig>, Arc<Examiner>), rustls::Error> {
         let current = self.current();
         let examiner = Arc::new(Examiner::new(Arc::clone(&current.verifier)));
         let mut config = ServerConfig::builder_with_provider(Arc::clone(&current.provider))
             .with_protocol_versions(&[&TLS13])?
             .with_client_cert_verifier(examiner.clone())
             .with_cert_resolver(current.identity.clone());
-        config.alpn_protocols = vec![protocol.alpn()];
+        config.alpn_protocols = vec![alpn];
         config.send_tls13_tickets = 0;
         // Quorate's own record layer needs the traffic keys after the handshake.
         config.enable_secret_extraction = true;

@@ -3,9 +3,7 @@
 //!
 //! - A file of measurements is CSV with the header `from,to,p50_ms,...` and one line per ordered
 //!   pair of sites.
-//! - The model gives 1 ms plus 0.0206 ms for each kilometre of great-circle distance. That is the
-//!   speed of light in fibre (204.2 km/ms), there and back, with a route factor of 2.1. Of 9,900
-//!   measured pairs, half are between 0.84 and 1.34 times the model.
+//! - The model is that of [`net::sites`].
 //! - A line that cannot be parsed is an error that names the line. Nothing is guessed.
 
 use std::collections::BTreeMap;
@@ -17,10 +15,6 @@ use crate::sites::{self, Site};
 use crate::topology::{Cluster, SITE_ROUND_TRIP_NS, Topology};
 
 const MILLISECOND: f64 = 1e6;
-const EARTH_RADIUS_KM: f64 = 6_371.0;
-/// The constant part of a modelled round trip, and below it the part per kilometre.
-const MODEL_BASE_MS: f64 = 1.0;
-const MODEL_MS_PER_KM: f64 = 0.0206;
 /// The number of nodes in each cluster on a map.
 pub(crate) const CLUSTER_NODES: usize = 5;
 /// The number of global clusters, which are spread over all sites and follow the regional ones. A
@@ -233,18 +227,5 @@ impl Map {
 /// Returns the modelled round-trip time between two locations, given as latitude and longitude.
 #[must_use]
 pub fn modelled_ns(one: (f64, f64), other: (f64, f64)) -> u64 {
-    let kilometres = great_circle_km(one, other);
-    if kilometres < 1.0 {
-        return SITE_ROUND_TRIP_NS;
-    }
-    // Rounding to microseconds keeps runs reproducible, because the last bits of a sine depend on
-    // the maths library.
-    ((MODEL_BASE_MS + MODEL_MS_PER_KM * kilometres) * 1e3).round() as u64 * 1_000
-}
-
-fn great_circle_km(one: (f64, f64), other: (f64, f64)) -> f64 {
-    let [lat, lon, other_lat, other_lon] = [one.0, one.1, other.0, other.1].map(f64::to_radians);
-    let half = |angle: f64| (angle / 2.0).sin().powi(2);
-    let chord = half(other_lat - lat) + lat.cos() * other_lat.cos() * half(other_lon - lon);
-    2.0 * EARTH_RADIUS_KM * chord.sqrt().asin()
+    sites::modelled_ns(one, other).unwrap_or(SITE_ROUND_TRIP_NS)
 }
