@@ -13,13 +13,14 @@ use crate::ports::{free_ports, loopback};
 use crate::progress::Phase;
 use crate::relay::Links;
 use crate::target::{Node, Target};
+use engine::{Layout, NodeAddress};
 use ledger::instruction::operation::GET_OPEN_TRANSACTIONS;
 use ledger::transaction::OpenFilter;
 use net::request::{Consistency, Status};
 use rustix::event::{PollFd, PollFlags};
 use rustix::process::{Pid, PidfdFlags, Signal};
 use serde_json::Value;
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::net::SocketAddr;
@@ -47,6 +48,8 @@ pub(crate) struct Nodes {
     pub(crate) target: Target,
     /// The `quorate` binary.
     pub(crate) program: PathBuf,
+    /// True if the nodes must not take settings from this process's environment.
+    pub(crate) ignores_variables: bool,
     options: Options,
 }
 
@@ -66,6 +69,7 @@ impl Nodes {
                 groups: options.groups,
             },
             program: program.map_err(BenchError::io("finding the path of this binary"))?,
+            ignores_variables: false,
             options: options.clone(),
         };
         for _ in 0..options.replicas {
@@ -130,7 +134,33 @@ impl Nodes {
 
     /// Returns a command that runs the `quorate` binary, without arguments yet.
     pub(crate) fn command(&self) -> Command {
-        Command::new(&self.program)
+        let mut command = Command::new(&self.program);
+        let is_setting = |name: &OsString| name.as_encoded_bytes().starts_with(b"QUORATE_");
+        let names = std::env::vars_os().map(|(name, _)| name);
+        for name in names.filter(|name| self.ignores_variables && is_setting(name)) {
+            command.env_remove(name);
+        }
+        command
+    }
+
+    /// Returns the layout with which a client reaches the nodes directly.
+    pub(crate) fn layout(&self) -> Layout {
+        let address = |node: &Node| NodeAddress {
+            id: node.id,
+            address: node.base,
+        };
+        let Target {
+            cluster,
+            nodes,
+            cores,
+            groups,
+        } = &self.target;
+        Layout::new(
+            *cluster,
+            nodes.iter().map(address).collect(),
+            *cores as u16,
+            (*groups).into(),
+        )
     }
 
     /// Returns the command `format` or `restore`, with the flags that place a node in its cluster.

@@ -16,6 +16,7 @@
 
 pub mod atlas;
 mod bank;
+pub mod demo;
 mod load;
 pub mod loss;
 pub mod outage;

@@ -15,14 +15,14 @@ use crate::settings::given::Settings;
 use crate::settings::join_lists;
 use crate::verbs::books::{account, statement, transfer, trial_balance};
 use crate::verbs::{
-    balance, bench, cert, changes, cold, completion, config, credit, doctor, examples, explain,
-    format, history, import, inspect, keys, limits, man, members, proxy, reconcile, restore, start,
-    status, transactions, upgrade,
+    balance, bench, cert, changes, cold, completion, config, credit, demo, doctor, examples,
+    explain, export, format, history, import, inspect, keys, limits, man, members, proxy,
+    reconcile, restore, start, status, transactions, upgrade,
 };
 
 /// The sections of the list of subcommands: the first subcommand of each, and its heading.
 const SECTIONS: [(&str, &str); 4] = [
-    ("bench", "Try"),
+    ("demo", "Try"),
     ("account", "Use"),
     ("format", "Run"),
     ("members", "Maintain"),
@@ -30,6 +30,7 @@ const SECTIONS: [(&str, &str); 4] = [
 
 const EXAMPLES: &str = "\
 Examples:
+  quorate demo
   quorate bench
   quorate doctor --data-dir /var/lib/quorate
   quorate examples cluster
@@ -72,6 +73,8 @@ pub(crate) struct Cli {
 /// The subcommands, in the order in which the help lists them.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
+    /// Run a sample bank on three temporary nodes, to try the API and kill nodes
+    Demo(demo::Arguments),
     /// Benchmark a temporary cluster on this machine and verify the result
     Bench(bench::Arguments),
     /// Check whether this machine is suitable, and suggest fixes
@@ -92,6 +95,8 @@ pub(crate) enum Verb {
     Balance(balance::Arguments),
     /// Stream the changes of the ledger as lines of JSON
     Changes(changes::Arguments),
+    /// Write accounts and transfers as Parquet files
+    Export(export::Arguments),
     /// Copy a running TigerBeetle cluster and compare every balance
     Import(import::Arguments),
     /// Show and set the credit limit of an account

@@ -222,6 +222,11 @@ impl Authority {
         };
         let mut params = CertificateParams::default();
         params.subject_alt_names = vec![uri(&name.to_string(), &self.dir)?];
+        if let Holder::Node(id) = holder {
+            params
+                .subject_alt_names
+                .extend(host_names(id, &self.domain));
+        }
         params
             .distinguished_name
             .push(DnType::CommonName, holder.to_string());
@@ -362,6 +367,19 @@ fn line(certificate: &Certificate) -> String {
         ..
     } = certificate;
     format!("{} {serial} until {}\n", name.holder, Date(*until))
+}
+
+/// Returns the names under which HTTP clients accept a node's certificate. Quorate ignores them.
+fn host_names(node: u32, domain: &str) -> impl Iterator<Item = SanType> {
+    let names = [
+        format!("node-{node}.{domain}"),
+        format!("quorate.{domain}"),
+        "localhost".to_owned(),
+    ];
+    let names = names.into_iter().filter_map(|name| name.try_into().ok());
+    names
+        .map(SanType::DnsName)
+        .chain([SanType::IpAddress([127, 0, 0, 1].into())])
 }
 
 fn uri(text: &str, dir: &Path) -> Result<SanType, AuthorityError> {

@@ -78,9 +78,14 @@ impl Failure {
         self
     }
 
+    /// Returns true if this is the error of that entry of the catalogue.
+    pub(crate) fn is(&self, entry: &Entry) -> bool {
+        self.entry.code == entry.code
+    }
+
     /// Adds that a write without an answer may have been booked. `retry` says how to repeat it.
     pub(crate) fn leaving_open(mut self, retry: &str) -> Self {
-        if std::ptr::eq(self.entry, &cluster::NOBODY_ANSWERS) {
+        if self.is(&cluster::NOBODY_ANSWERS) {
             self.cause += "\nthe outcome is unknown: the request may still be booked";
             self.fix
                 .insert(0, format!("{retry}; that books nothing twice"));

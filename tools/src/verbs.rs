@@ -9,9 +9,11 @@ pub(crate) mod cold;
 pub(crate) mod completion;
 pub(crate) mod config;
 pub(crate) mod credit;
+pub(crate) mod demo;
 pub(crate) mod doctor;
 pub(crate) mod examples;
 pub(crate) mod explain;
+pub(crate) mod export;
 pub(crate) mod format;
 pub(crate) mod history;
 pub(crate) mod import;
@@ -57,6 +59,8 @@ pub(crate) fn run(verb: &Verb, format: Format) -> Result<Answer, Failure> {
         Verb::Cert(arguments) => cert::run(arguments, output),
         Verb::Config(arguments) => config::run(arguments, output),
         Verb::Man(arguments) => man::run(arguments),
+        Verb::Demo(arguments) => demo::run(arguments, output),
+        Verb::Export(arguments) => export::run(arguments, output),
         Verb::Doctor(arguments) => doctor::run(arguments, output),
         Verb::Examples(arguments) => examples::run(arguments, output),
         Verb::Explain(arguments) => explain::run(arguments, output),

@@ -9,7 +9,7 @@ use crate::processes::{self, PATIENCE, quorate};
 use crate::world::distances;
 
 /// Returns the command lines of all processes that mention the folder.
-fn processes_of(folder: &str) -> Vec<String> {
+pub(crate) fn processes_of(folder: &str) -> Vec<String> {
     let all = Path::new("/proc").read_dir().expect("proc is mounted");
     let lines = all
         .flatten()

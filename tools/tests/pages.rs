@@ -140,6 +140,7 @@ fn flags_named_in_prose_exist() {
         "status",
         "balance",
         "changes",
+        "export",
         "import",
         "history",
         "bench",

@@ -110,3 +110,21 @@ fn a_small_world_pays_and_proves_its_books() {
         assert!(pair["created"].as_u64() > Some(0), "{pair}");
     }
 }
+
+#[test]
+fn without_files_the_world_has_built_in_cities_and_says_so() {
+    let empty = tempfile::tempdir().expect("a temporary folder");
+    let line = "bench --world --replicas 1 --duration 1s --abroad 50 --io threads --output json";
+    let mut command = crate::processes::quorate(&Vec::from_iter(line.split(' ')));
+    let output = crate::processes::output_of(command.current_dir(&empty).env_remove("QUORATE_RTT"));
+    assert!(output.status.success(), "{output:?}");
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("a document");
+    assert_eq!(report["round_trips_modelled"], true);
+    assert_eq!(report["sites"][1], "us: New York");
+    // The model gives 128 ms for the 6,190 km from Frankfurt to New York.
+    let round_trip = report["pairs"][1]["round_trip_ms"].as_f64();
+    assert!(
+        round_trip.is_some_and(|ms| (125.0..131.0).contains(&ms)),
+        "{report:#}"
+    );
+}

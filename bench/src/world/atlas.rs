@@ -1,14 +1,26 @@
 //! The atlas, which holds sites and the measured round-trip times between them.
 //!
 //! It is read from two files: `PREFIX_sites.csv` with the columns `name,iso2,..`, and
-//! `PREFIX_rtt.csv` with the columns `from,to,p50_ms,..`.
+//! `PREFIX_rtt.csv` with the columns `from,to,p50_ms,..`. Without files, it has built-in cities and
+//! modelled times.
 
 use crate::error::BenchError;
+use net::sites::{BANK20X5, BANK20X5_COUNTRIES, modelled_ns};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// The size limit of each of the two files.
 const FILE_BYTES_MAX: u64 = 64 << 20;
+
+/// The prefix that selects the built-in atlas if there are no files of that name.
+pub const BUILT_IN: &str = "bank20x5";
+/// The sentence that tells a user that the round trips are not measured.
+pub const BUILT_IN_NOTICE: &str =
+    "The cities are built in, and their round trips come from the simulator's model of distance.";
+
+fn path_of(prefix: &Path, kind: &str) -> PathBuf {
+    format!("{}_{kind}.csv", prefix.display()).into()
+}
 
 /// Sites, and the round trips between them.
 #[derive(Clone, Debug)]
@@ -22,15 +34,60 @@ pub struct Atlas {
 }
 
 impl Atlas {
-    /// Reads the files `PREFIX_sites.csv` and `PREFIX_rtt.csv`.
+    /// Returns twenty countries with five cities each, and the modelled times between them.
+    pub fn built_in() -> Self {
+        let countries = BANK20X5_COUNTRIES.iter().flat_map(|country| [country; 5]);
+        let all = || {
+            BANK20X5
+                .iter()
+                .map(|(_, north, east)| (*north, *east))
+                .enumerate()
+        };
+        let round_trips = all().flat_map(|(from, one)| {
+            all().filter_map(move |(to, other)| {
+                Some(((from, to), modelled_ns(one, other)? as f64 / 1e6))
+            })
+        });
+        let names = BANK20X5.iter().map(|site| site.0.to_owned());
+        Self {
+            sites: names
+                .clone()
+                .zip(countries.map(ToString::to_string))
+                .collect(),
+            positions: names
+                .zip(all().map(|(_, position)| position.into()))
+                .collect(),
+            round_trips: round_trips.collect(),
+        }
+    }
+
+    /// Returns the same sites, with no delay between them.
+    pub(crate) fn without_distances(mut self) -> Self {
+        self.round_trips.clear();
+        self
+    }
+
+    /// Returns true if [`Self::read`] gives the built-in atlas for this prefix.
+    pub fn is_built_in(prefix: &Path) -> bool {
+        prefix.ends_with(BUILT_IN)
+            && !["sites", "rtt"]
+                .iter()
+                .any(|kind| path_of(prefix, kind).exists())
+    }
+
+    /// Reads the files `PREFIX_sites.csv` and `PREFIX_rtt.csv`, or returns the [built-in](BUILT_IN)
+    /// atlas.
     pub fn read(prefix: &Path) -> Result<Self, BenchError> {
+        if Self::is_built_in(prefix) {
+            return Ok(Self::built_in());
+        }
         let read = |kind: &str| {
-            let path = PathBuf::from(format!("{}_{kind}.csv", prefix.display()));
+            let path = path_of(prefix, kind);
             let text = engine::config::text::read(&path, FILE_BYTES_MAX);
             text.map_err(|error| BenchError::Option {
                 option: "--world",
                 given: format!("{} ({}: {error})", prefix.display(), path.display()),
-                wanted: "the PREFIX of the files PREFIX_sites.csv and PREFIX_rtt.csv, in the folder QUORATE_RTT or the current one",
+                wanted: "the PREFIX of the files PREFIX_sites.csv and PREFIX_rtt.csv, in the folder QUORATE_RTT or the current one; give no PREFIX for the built-in cities",
             })
         };
         let listed = read("sites")?;

@@ -27,7 +27,7 @@ pub(crate) struct Region {
     /// The site of each node. The first node is normally the leader.
     pub(crate) sites: Vec<usize>,
     /// The address of each node's gateway.
-    gateways: Vec<SocketAddr>,
+    pub(crate) gateways: Vec<SocketAddr>,
     /// The address of each node's peering port.
     peerings: Vec<SocketAddr>,
     nodes: Mutex<Nodes>,
@@ -51,11 +51,21 @@ impl Region {
 
     /// Starts a formatted node. `bank` is the folder of the maps and the certificates.
     pub(crate) fn start(&self, node: usize, bank: &Path) -> Result<(), BenchError> {
+        self.start_with(node, bank, &[])
+    }
+
+    /// Starts a formatted node with further flags.
+    pub(crate) fn start_with(
+        &self,
+        node: usize,
+        bank: &Path,
+        more: &[String],
+    ) -> Result<(), BenchError> {
         let (bank, name) = (bank.display(), &self.name);
         let gateway = format!("--tigerbeetle={}", self.gateways[node]);
         let map = format!("--map={bank}/{name}.toml");
         let tls = format!("--region-tls={bank}/tls/region-{name}");
-        let mut flags = vec![gateway, map, tls];
+        let mut flags = [&[gateway, map, tls], more].concat();
         let store = self.stores.get(usize::from(self.successor.get().is_some()));
         flags.extend(store.map(|store| format!("--cold={}", store.address())));
         let mut nodes = self.nodes();
@@ -95,12 +105,25 @@ pub(crate) struct Bank {
 }
 
 impl Bank {
-    /// Writes the certificates and the maps, and formats and starts all nodes. The cluster with
-    /// the index `lost` gets a store.
+    /// Formats and starts all nodes. The cluster with the index `lost` gets a store.
     pub(crate) fn open(
         options: &WorldOptions,
         atlas: &Atlas,
         lost: Option<usize>,
+    ) -> Result<Self, BenchError> {
+        let bank = Self::format(options, atlas, lost, false)?;
+        for region in &bank.regions {
+            (0..region.sites.len()).try_for_each(|node| region.start(node, bank.folder()))?;
+        }
+        Ok(bank)
+    }
+
+    /// Writes the certificates and the maps, and formats all nodes.
+    pub(crate) fn format(
+        options: &WorldOptions,
+        atlas: &Atlas,
+        lost: Option<usize>,
+        ignores_variables: bool,
     ) -> Result<Self, BenchError> {
         let folder = make_folder(options.data_dir.as_deref())?;
         let mut bank = Self {
@@ -110,6 +133,8 @@ impl Bank {
             stopped: Arc::clone(&options.stopped),
         };
         let folder = bank.folder.path().to_owned();
+        (bank.regions.iter())
+            .for_each(|region| region.nodes().ignores_variables = ignores_variables);
         if let Some(region) = lost.map(|at| &mut bank.regions[at]) {
             let store = || Store::new(None, Some(&folder), region.cluster);
             region.stores = vec![store()?, store()?];
@@ -127,7 +152,6 @@ impl Bank {
             for node in 0..region.sites.len() {
                 region.nodes().format(node, &SEGMENT)?;
             }
-            (0..region.sites.len()).try_for_each(|node| region.start(node, &folder))?;
         }
         Ok(bank)
     }

@@ -198,6 +198,12 @@ impl<M: Machine> Replay<M> {
         self.applied
     }
 
+    /// Returns the state, unless it has not been loaded yet.
+    #[must_use]
+    pub const fn machine(&self) -> Option<&M> {
+        self.machine.as_ref()
+    }
+
     /// Returns true if the route's log leads from the current state to `time`.
     fn can_continue(&self, route: &GroupRoute, time: u64) -> bool {
         let base = route.base.map_or(0, |base| base.index);

@@ -20,10 +20,10 @@
 //! - A standby is a restore that does not finish: [`follow`] applies each new moment, and
 //!   [`restore`] on the same folder takes over.
 
+mod copy;
 mod core;
 mod error;
 mod options;
-mod proof;
 mod record;
 mod run;
 mod source;
@@ -36,9 +36,9 @@ pub use backup::catalog::RouteError;
 pub use backup::error::ObjectError;
 pub use backup::replay::ReplayError;
 
+pub use self::copy::GroupCopy;
 pub use self::error::RestoreFailure;
 pub use self::options::RestoreOptions;
-pub use self::proof::prove;
 use self::record::Record;
 use self::run::Run;
 use self::source::Source;

@@ -27,7 +27,8 @@ const MESSAGE_BYTES_MAX: usize = 8_192;
 const FLUSH: Duration = Duration::from_secs(2);
 
 /// The names of the events that this crate and the command line log. The engine names its own.
-const NAMES: [&str; 10] = [
+const NAMES: [&str; 11] = [
+    "api.listening",
     "admin.listening",
     "admin.off",
     "config.read",

@@ -79,6 +79,10 @@ entries! {
         explanation: "A ledger that is restored from a backup loses its latest changes, and reuses their numbers for new \
             ones. A reader that simply continued would keep changes that no longer exist and would skip the new ones. All \
             lines up to the time of the backup are still valid, and --after accepts the cursor of any of them." }
+    EXPORT_FAILED { code: "E3015", title: "the export cannot use its folder", exit: Failed,
+        fix: ["correct what the message names, and run the same command again"],
+        explanation: "A file of the export cannot be written or read, or another export is using the folder. Every file that \
+            the folder shows is complete, and the next export continues after the last one." }
     KEYS_WRONG { code: "E3050", title: "the keys cannot be used", exit: Usage,
         fix: ["for a key file, create it with quorate keys new, let only its owner read it, and give:  --keys file:<path>",
             "for a key service, write a program as docs/security.md describes, and give:  --keys command:<program>",

@@ -60,4 +60,9 @@ entries! {
         fix: ["ask for a shorter period, or for fewer accounts"],
         explanation: "A statement or a trial balance is built in memory, and may have a million rows. Nothing was printed, \
             and nothing was changed. To process more transfers than that, read them as a stream with quorate changes." }
+    HTTP_OPEN { code: "E1102", title: "the HTTP API would be open to others", exit: Usage,
+        fix: ["listen on the loopback:  --http 127.0.0.1:8400",
+              "or give the node a certificate with --tls, and each client one from  quorate cert add client NAME"],
+        explanation: "Without TLS, anybody who can connect to the API can move money, and anybody on the way can read and \
+            change everything. So it then listens only on the loopback." }
 }

@@ -261,10 +261,7 @@ fn measure(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
         duration: arguments.duration,
         warmup: arguments.warmup,
         rate: arguments.rate.map(|rate| rate as f64),
-        io: match start::driver(arguments.io) {
-            engine::config::Io::Glommio => bench::options::Io::Glommio,
-            engine::config::Io::Threads => bench::options::Io::Threads,
-        },
+        io: driver(arguments.io),
         data_dir: arguments.data_dir.clone(),
         seed: arguments.seed,
         hlog: arguments.hlog.clone(),
@@ -343,6 +340,14 @@ fn failure(error: &BenchError, is_stopped: &AtomicBool) -> Failure {
         return Failure::new(&internal::RUN_INTERRUPTED, cause, "quorate bench");
     }
     refusal::of_bench(error)
+}
+
+/// Returns the I/O driver for the nodes that a benchmark or the demo starts.
+pub(super) fn driver(asked: Option<Io>) -> bench::options::Io {
+    match start::driver(asked) {
+        engine::config::Io::Glommio => bench::options::Io::Glommio,
+        engine::config::Io::Threads => bench::options::Io::Threads,
+    }
 }
 
 /// Creates the certificates of the replicas and of the load generator.

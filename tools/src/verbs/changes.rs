@@ -1,5 +1,5 @@
 //! `quorate changes` prints the changes of a group's ledger as lines of JSON, starting at any
-//! position.
+//! position. The module `all` prints those of all groups.
 //!
 //! Each line has the fields of TigerBeetle's change data capture, the number of the change, and a
 //! cursor.
@@ -8,39 +8,41 @@
 //! every request starts one change early and checks that this change is still the one that was
 //! printed.
 
+mod all;
+
 use std::io::{self, ErrorKind, Write};
 use std::thread;
 use std::time::Duration;
 
 use clap::Args;
-use engine::changes::Cursor;
+use engine::changes::{Cursor, Position};
 use engine::gateway::route::group_of;
 use engine::{Client, GroupId};
-use ledger::change::{Change, ChangeKind, ChangedAccount, ChangesFilter};
+use ledger::change::{Change, ChangedAccount, ChangesFilter};
 use ledger::instruction::operation;
 use serde_json::{Value, json};
+use tables::changes::{CREDIT_LIMIT, ID_FAILED, type_name};
+use tables::numbers::EXACT_MAX;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::answer::Answer;
-use crate::catalogue::{cluster, disk};
+use crate::catalogue::{cluster, disk, usage};
 use crate::failure::Failure;
 use crate::nodes::Nodes;
 use crate::quantity::parse_positive_duration;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate changes --cluster 1 --addresses 127.0.0.1:4000
+  quorate changes --addresses 127.0.0.1:4000 --all --follow
   quorate changes --cluster 1 --addresses 127.0.0.1:4000 --ledger 978 --from 120000 --follow
 
-Each line has a number and a cursor. To resume after an interruption, pass the cursor of the last \
+Each line has a cursor. To resume after an interruption, pass the cursor of the last \
 line that you have processed to --after. The command fails if the ledger no longer has that \
-change, as after a restore from a backup. Each group numbers its changes separately; use --ledger \
-to choose the group.";
+change, as after a restore from a backup. Without --all, it prints the numbered changes of one \
+group, in the fields of TigerBeetle's change data capture.";
 
 /// The polling interval of `--follow` when there are no new changes.
 const IDLE: Duration = Duration::from_millis(200);
-/// The largest integer that a double distinguishes from its neighbours.
-const EXACT_MAX: u128 = (1 << 53) - 1;
 
 /// Flags of `quorate changes`.
 #[derive(Clone, Debug, Args)]
@@ -48,6 +50,10 @@ const EXACT_MAX: u128 = (1 << 53) - 1;
 pub(crate) struct Arguments {
     #[command(flatten)]
     pub(crate) nodes: Nodes,
+
+    /// Print the changes of all groups and the new accounts, as the HTTP API does
+    #[arg(long, conflicts_with_all = ["ledger", "from"])]
+    pub(crate) all: bool,
 
     /// Print the changes of the group that holds this ledger, including its other ledgers [default:
     /// group 0]
@@ -59,8 +65,8 @@ pub(crate) struct Arguments {
     pub(crate) from: u64,
 
     /// Continue after the line with this cursor, and fail if the ledger no longer has that change
-    #[arg(long, value_name = "CURSOR", conflicts_with = "from")]
-    pub(crate) after: Option<Cursor>,
+    #[arg(long, value_name = "CURSOR", conflicts_with = "from", value_parser = parse_after)]
+    after: Option<After>,
 
     /// Maximum number of changes to print [default: all]
     #[arg(long, value_name = "N")]
@@ -75,18 +81,65 @@ pub(crate) struct Arguments {
     pub(crate) timeout: Duration,
 }
 
+/// The cursor of a line that was printed without `--all`, or with it.
+#[derive(Clone, Debug)]
+enum After {
+    InGroup(Cursor),
+    InAll(Position),
+}
+
+fn parse_after(text: &str) -> Result<After, &'static str> {
+    let in_group = text.parse().map(After::InGroup);
+    in_group.or_else(|_| text.parse().map(After::InAll))
+}
+
 pub(crate) fn run(arguments: &Arguments) -> Result<Answer, Failure> {
-    let client = arguments.nodes.client(arguments.timeout)?;
-    let group = GroupId(group_of(
-        arguments.ledger.unwrap_or(0),
-        client.layout().groups,
-    ));
+    let connect = || arguments.nodes.client(arguments.timeout);
+    let mixed = |cause| Err(Failure::new(&usage::VALUES_CONTRADICT, cause, "--after"));
+    match arguments.after.clone() {
+        Some(After::InGroup(_)) if arguments.all => mixed("this cursor was printed without --all"),
+        Some(After::InAll(_)) if arguments.ledger.is_some() => {
+            mixed("this cursor is of all groups, and --ledger selects one")
+        }
+        Some(After::InAll(position)) => all::print(arguments, connect()?, position),
+        None if arguments.all => all::print(arguments, connect()?, Position::default()),
+        Some(After::InGroup(cursor)) => print_group(arguments, connect()?, Some(cursor)),
+        None => print_group(arguments, connect()?, None),
+    }?;
+    Ok(Answer::done(String::new()))
+}
+
+/// Returns false if the reader of standard output has closed the pipe.
+fn is_still_read(written: io::Result<()>) -> Result<bool, Failure> {
+    match written {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
+        Err(error) => Err(Failure::new(
+            &disk::DISK_FAILED,
+            error.to_string(),
+            "standard output",
+        )),
+    }
+}
+
+fn print_group(
+    arguments: &Arguments,
+    client: Client,
+    mut cursor: Option<Cursor>,
+) -> Result<(), Failure> {
+    let groups = client.layout().groups;
+    if groups > 1 && arguments.ledger.is_none() {
+        log::warn!(
+            "these are only the changes of group 0 of {groups}; --all prints those of all groups"
+        );
+    }
+    let group = GroupId(group_of(arguments.ledger.unwrap_or(0), groups));
     let mut feed = Feed {
         client,
         group,
         nodes: &arguments.nodes,
     };
-    let (mut cursor, mut left) = (arguments.after, arguments.count.unwrap_or(u64::MAX));
+    let mut left = arguments.count.unwrap_or(u64::MAX);
     let mut next = cursor.map_or(arguments.from, Cursor::next);
     while left > 0 {
         let overlap = u64::from(next > 0);
@@ -108,14 +161,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Answer, Failure> {
             line["cursor"] = position.to_string().into();
             line
         });
-        match print(lines) {
-            // The reader has closed the pipe.
-            Err(error) if error.kind() == ErrorKind::BrokenPipe => break,
-            Err(error) => {
-                let cause = error.to_string();
-                return Err(Failure::new(&disk::DISK_FAILED, cause, "standard output"));
-            }
-            Ok(()) => {}
+        if !is_still_read(print(lines))? {
+            break;
         }
         next = changes.last().map_or(next, |last| last.number.get() + 1);
         left -= changes.len() as u64;
@@ -126,7 +173,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Answer, Failure> {
             thread::park_timeout(IDLE);
         }
     }
-    Ok(Answer::done(String::new()))
+    Ok(())
 }
 
 /// A reader of the changes of one group.
@@ -214,7 +261,7 @@ fn print(lines: impl Iterator<Item = Value>) -> io::Result<()> {
 /// Converts an integer to JSON, as a string if a double could not hold it exactly.
 fn number(value: impl Into<u128>) -> Value {
     let value = value.into();
-    if value <= EXACT_MAX {
+    if value <= EXACT_MAX.into() {
         json!(value as u64)
     } else {
         json!(value.to_string())
@@ -224,27 +271,23 @@ fn number(value: impl Into<u128>) -> Value {
 fn line(change: &Change) -> Value {
     let event = &change.event;
     let place = number(change.number.get());
-    let kind = match ChangeKind::from_number(event.kind) {
-        Some(ChangeKind::SinglePhase) => "single_phase",
-        Some(ChangeKind::Pending) => "two_phase_pending",
-        Some(ChangeKind::Posted) => "two_phase_posted",
-        Some(ChangeKind::Voided) => "two_phase_voided",
-        Some(ChangeKind::Expired) => "two_phase_expired",
-        Some(ChangeKind::Spent) if event.debit_account.id.get() != 0 => {
+    let kind = match type_name(event) {
+        CREDIT_LIMIT => {
             return json!({
                 "number": place,
                 "timestamp": number(event.timestamp.get()),
-                "type": "credit_limit",
+                "type": CREDIT_LIMIT,
                 "ledger": event.ledger.get(),
                 "id": number(event.transfer_id.get()),
                 "account": { "id": number(event.debit_account.id.get()) },
                 "limit": number(event.transfer_amount.get()),
             });
         }
-        Some(ChangeKind::Spent) | None => {
+        ID_FAILED => {
             let id = number(event.transfer_id.get());
-            return json!({ "number": place, "type": "id_failed", "transfer": { "id": id } });
+            return json!({ "number": place, "type": ID_FAILED, "transfer": { "id": id } });
         }
+        kind => kind,
     };
     json!({
         "number": place,

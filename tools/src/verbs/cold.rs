@@ -6,7 +6,7 @@ mod replay;
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
@@ -105,7 +105,12 @@ pub(crate) enum Action {
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
-    let mut session = Session::open(arguments)?;
+    let address = (arguments.cold.as_deref().unwrap_or_default(), "--cold");
+    let mut session = Session::with_keys(
+        address,
+        arguments.cold_keys.as_deref(),
+        arguments.keys.as_deref(),
+    )?;
     match &arguments.action {
         Action::Ls => session.list(arguments.group, output),
         Action::Verify {
@@ -207,18 +212,22 @@ struct Line {
 pub(super) struct Session {
     tier: Tier<Remote>,
     woken: Receiver<()>,
-    has_keys: bool,
+    pub(super) has_keys: bool,
     pub(super) place: String,
 }
 
 impl Session {
-    fn open(arguments: &Arguments) -> Result<Self, Failure> {
-        let keeper = match &arguments.cold_keys {
+    /// Opens the store at an address, which the given flag has named, with the keys of `--cold-keys`
+    /// or else those of `--keys`.
+    pub(super) fn with_keys(
+        (address, flag): (&str, &str),
+        cold_keys: Option<&Path>,
+        keys: Option<&str>,
+    ) -> Result<Self, Failure> {
+        let keeper = match cold_keys {
             None => {
-                let provider = arguments.keys.as_deref().map(crate::keys::provider);
-                provider
-                    .transpose()?
-                    .map(|provider| Box::new(provider) as _)
+                let provider = keys.map(crate::keys::provider).transpose()?;
+                provider.map(|provider| Box::new(provider) as _)
             }
             Some(path) => {
                 let place = path.display().to_string();
@@ -227,7 +236,7 @@ impl Session {
                 Some(Box::new(keeper) as Box<dyn KeyKeeper>)
             }
         };
-        Self::at(arguments.cold.as_deref().unwrap_or_default(), keeper)
+        Self::at(address, keeper).map_err(|failure| failure.at(flag))
     }
 
     pub(super) fn at(address: &str, keeper: Option<Box<dyn KeyKeeper>>) -> Result<Self, Failure> {

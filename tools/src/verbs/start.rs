@@ -1,13 +1,16 @@
 //! `quorate start`: runs the node of a data folder until it is stopped.
 
+mod http;
 pub(crate) mod operation;
 mod options;
 mod reload;
 mod values;
 
+use std::net::TcpListener;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use api::Api;
 use clap::Args;
 use engine::addresses::place::Place;
 use engine::archive::{Compression, Retention};
@@ -36,6 +39,7 @@ Examples:
   quorate start --data-dir /var/lib/quorate --cluster 7 --cpus 2,3
   quorate start --data-dir ./alone --io threads
   quorate start --data-dir ./alone --cold file:///var/lib/quorate/cold --log-keep 1GiB --snapshot-after 512MiB
+  quorate start --data-dir ./alone --http 127.0.0.1:8400
   quorate start --data-dir ./alone --tigerbeetle 127.0.0.1:3000
   quorate start --data-dir /var/lib/quorate --tls /etc/quorate/node-1
   quorate start --data-dir /var/lib/quorate --map bank.toml --region-tls /etc/quorate/region-de
@@ -170,6 +174,11 @@ pub(crate) struct Arguments {
     #[arg(long, requires = "cold", value_name = "TIME", default_value = "24h", value_parser = parse_positive_duration)]
     pub(crate) cold_grace: Duration,
 
+    /// Also serve the HTTP/JSON API, at this address. With --tls, its clients need certificates;
+    /// without, the address must be on the loopback [default: off]
+    #[arg(long, value_name = "HOST:PORT", env = "QUORATE_HTTP")]
+    pub(crate) http: Option<Place>,
+
     /// Also serve TigerBeetle clients, at this address. A client may list the nodes' addresses in
     /// any order, but the order of `quorate format --nodes` saves a network hop [default: off]
     #[arg(long, value_name = "HOST:PORT", env = "QUORATE_TIGERBEETLE")]
@@ -278,7 +287,8 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
 /// Translates the settings into the builder of a server, for a start and for a check. The keys are
 /// not in it, because opening them changes the data folder.
 fn builder(arguments: &Arguments, builder: ServerBuilder) -> Result<Prepared, Failure> {
-    let (options, security) = (options(arguments)?, security(arguments)?);
+    let (mut options, security) = (options(arguments)?, security(arguments)?);
+    let security = http::with_gateway(arguments, &mut options, security)?;
     let builder = match &arguments.accounts_dir {
         None => builder,
         Some(folder) => builder.accounts_in(folder).map_err(|error| {
@@ -321,13 +331,15 @@ type Prepared = (ServerBuilder, Options, Security);
 pub(crate) fn check(arguments: &Arguments) -> Result<Layout, Failure> {
     let (dir, operation) = (&arguments.data_dir, &arguments.operation);
     let check = || {
-        let (builder, ..) = builder(arguments, Server::builder(dir))?;
-        let admin = operation.address()?;
+        let (builder, _, security) = builder(arguments, Server::builder(dir))?;
+        let (admin, api) = (operation.address()?, http::address(arguments, &security)?);
         operation.profile(admin)?;
         let provider = arguments.key_provider().map(keys::provider).transpose()?;
-        let layout = builder.check(provider, admin.as_slice());
+        let layout = builder.check(provider, &Vec::from_iter(admin.into_iter().chain(api)));
         let layout = layout.map_err(|error| keys::failure(&error, &dir.display().to_string()))?;
         admin.map_or(Ok(()), |admin| operation.try_port(dir, admin))?;
+        let tried = api.map_or(Ok(()), |api| engine::node::try_port(dir, api));
+        tried.map_err(|error| http::cannot_listen(&error, arguments))?;
         Ok(layout)
     };
     check().map_err(|failure| operation.settings.blame(failure))
@@ -343,13 +355,24 @@ fn serve(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     })?;
     let (builder, options, security) = builder(arguments, server)?;
     let operated = reload::Operated::start(arguments, &options, security.tls().cloned())?;
-    let admin = operated.admin.clone();
+    let (admin, api) = (operated.admin.clone(), http::address(arguments, &security)?);
+    let no_api = |error| http::cannot_listen(&error, arguments);
+    let listener = api.map(TcpListener::bind).transpose().map_err(no_api)?;
+    let refuse = |error| refusal::of_engine(&error, &place);
+    let builder = builder.security(options::with_keys(arguments, security.clone())?);
     let server = builder
-        .security(options::with_keys(arguments, security)?)
         .monitor(move || operated.monitor())
-        .start();
-    let result = server.inspect(|_| admin.serves()).and_then(Server::wait);
-    result.map_err(|error| refusal::of_engine(&error, &place))?;
+        .start()
+        .map_err(refuse)?;
+    let start_api = |listener| Api::start(listener, &server, &security);
+    let _api = listener.map(start_api).transpose().map_err(no_api)?;
+    if let Some(address) = api {
+        let scheme = security.tls().map_or("http", |_| "https");
+        let text = format!("the API is at {scheme}://{address}/openapi.json");
+        admin::events::say(log::Level::Info, "api.listening", text);
+    }
+    admin.serves();
+    server.wait().map_err(refuse)?;
     Ok(Answer::done(ended(output)))
 }
 

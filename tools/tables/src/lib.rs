@@ -5,6 +5,7 @@
 //!   fault that names its line, its column and the fix.
 //! - Every row needs an id of its own, so that a second load books nothing twice.
 
+pub mod changes;
 mod delimited;
 pub mod events;
 pub mod fault;

@@ -31,6 +31,7 @@ cold_every 3s 4s
 cold_cache 1MiB 2MiB
 cold_chores_every 2h 3h
 cold_grace 2d 3d
+http @ @
 tigerbeetle @ @
 tigerbeetle_anywhere true false
 tigerbeetle_users  0

@@ -52,6 +52,14 @@ fn has_namespaces() -> bool {
     tried.is_ok_and(|output| output.status.success())
 }
 
+/// Returns true, and reports that the page is skipped, if the machine has no `curl`.
+fn lacks_curl(page: &str) -> bool {
+    let tried = Command::new("curl").arg("--version").output();
+    tried
+        .inspect_err(|_| crate::skipping::skip("curl", page))
+        .is_err()
+}
+
 fn lines(page: &Page) -> Vec<String> {
     let mut blocks = page.blocks("sh");
     blocks.retain(|block| !block.contains("pip install") || is_asked("registry"));
@@ -72,6 +80,10 @@ fn path_with(folder: &str) -> String {
 
 fn run_in_a_folder(script: &str) -> Output {
     let folder = tempfile::tempdir().expect("a folder");
+    // The README runs the binary where the build leaves it.
+    fs::create_dir(folder.path().join("target")).expect("the folder is empty");
+    let built = folder.path().join("target/release");
+    std::os::unix::fs::symlink(root().join("tools/tests/pages/bin"), built).expect("it is new");
     Command::new("timeout")
         .args(["--kill-after=10", "500"])
         .args(if has_namespaces() { &ALONE[..] } else { &[] })
@@ -112,7 +124,13 @@ fn check_in_a_folder(page: &Page, lines: &[String]) {
         crate::skipping::skip("QUORATE_PAGES=registry", &page.name);
         return;
     }
-    let script = [PRELUDE, &assumed.unwrap_or_default(), &lines.join("\n")].join("\n");
+    let text = lines.join("\n");
+    if text.contains("curl ") && lacks_curl(&page.name) {
+        return;
+    }
+    let _ports =
+        (text.contains("quorate demo") && !has_namespaces()).then(crate::demo::usual_ports);
+    let script = [PRELUDE, &assumed.unwrap_or_default(), &text].join("\n");
     check(
         &format!("{}:\n{script}", page.name),
         &run_in_a_folder(&script),
@@ -233,5 +251,25 @@ fn measurements_have_flags_that_exist() {
             let arguments: Vec<&str> = words.split(' ').chain(["--help"]).collect();
             check(&line, &quorate(&arguments));
         }
+    }
+}
+
+#[test]
+fn the_first_payment_of_the_readme_takes_three_commands() {
+    if lacks_curl("README.md") {
+        return;
+    }
+    let blocks = pages()
+        .into_iter()
+        .find(|page| page.name == "README.md")
+        .map(|page| page.blocks("sh"));
+    let block = &blocks.expect("there is a README")[1];
+    assert_eq!(block.replace("\\\n", "").lines().count(), 3, "{block}");
+    let _ports = (!has_namespaces()).then(crate::demo::usual_ports);
+    let output = run_in_a_folder(&format!("{PRELUDE}\n{block}"));
+    check(block, &output);
+    let said = String::from_utf8_lossy(&output.stdout);
+    for promised in [r#""status":"created""#, r#""credits_posted":"102500""#] {
+        assert!(said.contains(promised), "{said}");
     }
 }

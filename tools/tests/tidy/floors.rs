@@ -25,7 +25,7 @@ const BELOW_THE_ENGINE: [&str; 10] = [
 
 /// Each member of the workspace, with the crates that it may import (docs/architecture.md,
 /// "Crates").
-const PLAN: [(&str, &[&str]); 17] = [
+const PLAN: [(&str, &[&str]); 19] = [
     ("wal", &[]),
     ("wal/sealed", &[]),
     ("wal/cold", &["wal"]),
@@ -54,6 +54,11 @@ const PLAN: [(&str, &[&str]); 17] = [
     ("engine/c", &["engine/ledger", "engine"]),
     ("tools/admin", &["net", "engine"]),
     ("tools/tables", &["engine/ledger", "engine/transaction"]),
+    (
+        "tools/api",
+        &["net", "engine/ledger", "engine", "tools/tables"],
+    ),
+    ("tools/export", &["engine/ledger", "engine", "tools/tables"]),
     (
         "tools/sim",
         &[
@@ -95,6 +100,8 @@ const PLAN: [(&str, &[&str]); 17] = [
             "engine",
             "tools/admin",
             "tools/tables",
+            "tools/api",
+            "tools/export",
             "bench",
         ],
     ),

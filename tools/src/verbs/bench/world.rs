@@ -1,19 +1,20 @@
 //! `quorate bench --world` runs several regions on this machine, which pay each other over links
 //! with realistic delays.
 
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use bench::error::BenchError;
-use bench::options::Io;
+use bench::world::atlas::{Atlas, BUILT_IN, BUILT_IN_NOTICE};
 use bench::world::{WorldOptions, picture};
 use clap::Args;
+use serde::Serialize;
 
-use super::{Arguments, failure, stopped_by_signals};
+use super::{Arguments, driver, failure, stopped_by_signals};
 use crate::answer::{Answer, Exit, formatted};
 use crate::catalogue::usage;
 use crate::choices::Output;
 use crate::failure::Failure;
-use crate::verbs::start;
 
 /// The default number of payments per second in each region.
 const RATE: f64 = 100.0;
@@ -47,12 +48,19 @@ const UNHEEDED: [&str; 21] = [
 #[command(next_help_heading = "World")]
 pub(crate) struct World {
     /// Benchmark payments between regions. The sites and their round-trip times come from
-    /// PREFIX_sites.csv and PREFIX_rtt.csv, in the folder QUORATE_RTT or the current one
-    #[arg(long, value_name = "PREFIX", requires = "regions", conflicts_with_all = UNHEEDED)]
+    /// PREFIX_sites.csv and PREFIX_rtt.csv, in the folder QUORATE_RTT or the current one [without a
+    /// value: bank20x5, which has built-in cities and modelled times if its files are missing]
+    #[arg(long, value_name = "PREFIX", num_args = 0..=1, default_missing_value = BUILT_IN, conflicts_with_all = UNHEEDED)]
     pub(crate) world: Option<PathBuf>,
 
     /// The regions, as two-letter country codes
-    #[arg(long, value_name = "NAMES", value_delimiter = ',', requires = "world")]
+    #[arg(
+        long,
+        value_name = "NAMES",
+        value_delimiter = ',',
+        requires = "world",
+        default_value = "de,us,jp"
+    )]
     pub(crate) regions: Vec<String>,
 
     /// Number of nodes in a separate decision cluster; with 0 the payer's region decides
@@ -105,10 +113,7 @@ fn measure(arguments: &Arguments, prefix: &Path, output: Output) -> Result<Answe
         duration: arguments.duration,
         cut: world.cut.clone(),
         kills_deciders: world.kill_deciders,
-        io: match start::driver(arguments.io) {
-            engine::config::Io::Glommio => Io::Glommio,
-            engine::config::Io::Threads => Io::Threads,
-        },
+        io: driver(arguments.io),
         data_dir: arguments.data_dir.clone(),
         program: None,
         stopped: stopped_by_signals()?,
@@ -131,10 +136,11 @@ fn measure(arguments: &Arguments, prefix: &Path, output: Output) -> Result<Answe
         opened.map_err(|error| unwritable(path, error))?;
     }
     let run = match &world.lose {
-        None => bench::world::run(&options)
-            .map(|report| (formatted(output, &report, ToString::to_string), report)),
+        None => {
+            bench::world::run(&options).map(|report| (printed(output, &report, &options), report))
+        }
         Some(name) => bench::world::run_losing(&options, name)
-            .map(|all| (formatted(output, &all, ToString::to_string), all.world)),
+            .map(|all| (printed(output, &all, &options), all.world)),
     };
     let (text, report) = run.map_err(|error| failure(&error, &options.stopped))?;
     if let Some(path) = &world.picture {
@@ -155,4 +161,25 @@ fn measure(arguments: &Arguments, prefix: &Path, output: Output) -> Result<Answe
         false => Exit::Failed,
     };
     Ok(Answer { text, exit })
+}
+
+/// Formats a report, and says whether its round trips are modelled.
+fn printed(output: Output, report: &(impl Serialize + Display), options: &WorldOptions) -> String {
+    #[derive(Serialize)]
+    struct Labelled<R> {
+        #[serde(flatten)]
+        report: R,
+        round_trips_modelled: bool,
+    }
+
+    let labelled = Labelled {
+        report,
+        round_trips_modelled: Atlas::is_built_in(&options.atlas),
+    };
+    formatted(output, &labelled, |labelled| {
+        match labelled.round_trips_modelled {
+            true => format!("{BUILT_IN_NOTICE}\n{report}"),
+            false => report.to_string(),
+        }
+    })
 }

@@ -124,7 +124,7 @@ impl ObjectStore for Borrowed<'_> {
 
 impl Session {
     /// Runs a procedure to its end.
-    pub(super) fn run<T>(&mut self, procedure: impl AsyncFnOnce(&Store) -> T) -> T {
+    pub(crate) fn run<T>(&mut self, procedure: impl AsyncFnOnce(&Store) -> T) -> T {
         let (store, unanswered) = (self.tier.store(), 0);
         let mut runner = Runner::new(Borrowed { store, unanswered }, false);
         let store = runner.store();

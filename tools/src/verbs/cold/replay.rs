@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use admin::words::{count, display_nanos};
 use backup::catalog::{self, Route};
 use engine::clock::SystemClock;
+use engine::restore::GroupCopy;
 use indicatif::{ProgressBar, ProgressStyle};
 use jiff::tz::TimeZone;
 use serde::Serialize;
@@ -44,7 +45,7 @@ pub(super) fn time(typed: &Typed) -> Result<u64, Failure> {
 
 impl Session {
     /// Returns the route to a time, which has the group `only` if that is given.
-    pub(super) fn route(
+    pub(crate) fn route(
         &mut self,
         at: Option<u64>,
         only: Option<u64>,
@@ -82,7 +83,8 @@ impl Session {
             bar.set_message(format!("group {group}"));
             let proof = self.run(async |store| {
                 let progress = |bytes| bar.inc(bytes);
-                engine::restore::prove(store, (route, group), dir.path(), has_keys, &progress).await
+                let mut copy = GroupCopy::open((route, group), dir.path(), has_keys)?;
+                copy.advance(store, route, &progress).await
             });
             let places = format!("{}, replayed in {place}", self.place);
             proof.map_err(|error| restore::failure(&error, &place).at(&places))?;

@@ -13,7 +13,7 @@ use net::tigerbeetle::operation::LOOKUP_ACCOUNTS;
 use zerocopy::little_endian::U128;
 
 use super::history::{self, History};
-use super::{BATCH, Import, told, transfers};
+use super::{BATCH, Import, told};
 use crate::catalogue::cluster;
 use crate::failure::Failure;
 
@@ -84,7 +84,7 @@ pub(super) fn make_anew(import: &mut Import, mut open: Vec<ChangeEvent>) -> Resu
                 timeout: u32::try_from(seconds).unwrap_or(u32::MAX).into(),
                 flags: (change.transfer_flags.get() & others).into(),
                 timestamp: 0.into(),
-                ..transfers::plain(change)
+                ..tables::changes::transfer(change)
             }
         };
         let events: Vec<Transfer> = part.iter().map(anew).collect();
@@ -116,7 +116,7 @@ pub(super) fn make_anew(import: &mut Import, mut open: Vec<ChangeEvent>) -> Resu
 /// does not exist marks that id as failed and changes nothing else.
 fn spend_witnesses(import: &mut Import, open: &[ChangeEvent]) -> Result<(), Failure> {
     let witness = |change: &ChangeEvent| {
-        let id = witness_id(&transfers::plain(change));
+        let id = witness_id(&tables::changes::transfer(change));
         Transfer {
             id: id.into(),
             pending_id: (!id).into(),

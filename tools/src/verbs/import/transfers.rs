@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use ledger::change::{ChangeEvent, ChangeKind};
 use ledger::status::{CreateResult, CreateTransferStatus as Status};
 use ledger::transfer::{Transfer, TransferFlags};
+use tables::changes;
 
 use super::history::page;
 use super::{BATCH, Import, told};
@@ -200,26 +201,7 @@ fn imported(change: &ChangeEvent) -> Transfer {
         timeout: 0.into(),
         flags: flags.0.into(),
         timestamp: change.transfer_timestamp,
-        ..plain(change)
-    }
-}
-
-/// Returns the transfer of a change with all its fields unchanged.
-pub(super) fn plain(change: &ChangeEvent) -> Transfer {
-    Transfer {
-        id: change.transfer_id,
-        debit_account_id: change.debit_account.id,
-        credit_account_id: change.credit_account.id,
-        amount: change.transfer_amount,
-        pending_id: change.transfer_pending_id,
-        user_data_128: change.transfer_user_data_128,
-        user_data_64: change.transfer_user_data_64,
-        user_data_32: change.transfer_user_data_32,
-        timeout: change.transfer_timeout,
-        ledger: change.ledger,
-        code: change.transfer_code,
-        flags: change.transfer_flags,
-        timestamp: change.transfer_timestamp,
+        ..changes::transfer(change)
     }
 }
 
@@ -232,7 +214,7 @@ fn void_of(change: &ChangeEvent) -> Transfer {
         flags: flags.0.into(),
         timeout: 0.into(),
         timestamp: change.timestamp,
-        ..plain(change)
+        ..changes::transfer(change)
     }
 }
 

@@ -1,0 +1,255 @@
+//! The ledger clients through which the API reaches its cluster.
+//!
+//! A client joins the calls that wait into one batch, and sends its batches in order. Requests that
+//! may be slow therefore have clients of their own, and hold up no others.
+
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::pin::Pin;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use engine::addresses::place::Place;
+use engine::clock::SystemClock;
+use engine::ledger_client::choices::DemandError;
+use engine::region::Region;
+use engine::security::Security;
+use engine::tls::Tls;
+use engine::{
+    Client, Durability, Freshness, Layout, LedgerClient, LedgerClientError, Pending, Server,
+};
+use net::demand::Demand;
+use tokio::sync::OnceCell;
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use crate::problem::{IMPOSSIBLE, Problem, UNAVAILABLE};
+
+/// The bounds on staleness that have a client, in milliseconds. A request gets the next stricter one.
+const STALENESS_STEPS: [u32; 4] = [10, 100, 1_000, 10_000];
+
+/// The kinds of calls that never wait for each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Class {
+    Write,
+    Lookup,
+    Scan,
+    /// Any read of an auditor.
+    Audit,
+}
+
+/// All clients of a node's API.
+pub(crate) struct Clients {
+    pub(crate) layout: Layout,
+    tls: Option<Tls>,
+    /// The client of each class.
+    plain: [LedgerClient; 4],
+    /// The clients with a freshness or a durability, each made when it is first needed.
+    demanding: Mutex<Vec<(Class, Demand, LedgerClient)>>,
+    /// The lock that lets one request at a time ask the cluster for its present members.
+    discovery: tokio::sync::Mutex<()>,
+    /// The map of regions, and the address of the gateway that reaches the other regions.
+    region: Option<(Region, SocketAddr)>,
+    abroad: OnceCell<LedgerClient>,
+    /// The clients of single groups that no request is using.
+    idle: Mutex<Vec<Client>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // No code that may panic runs under these locks.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+pub(crate) fn unavailable(cause: impl ToString) -> Problem {
+    let cause = cause.to_string();
+    UNAVAILABLE.because(format!(
+        "{cause}; `quorate status` shows the state of the cluster"
+    ))
+}
+
+/// Runs a function that blocks on another thread.
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
+) -> Result<T, Problem> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(unavailable)?
+}
+
+impl Clients {
+    pub(crate) fn new(server: &Server, security: &Security) -> io::Result<Self> {
+        let region = security.region().cloned().map(|region| {
+            let lacks = || io::Error::other("in a region, the HTTP API needs the node's gateway");
+            let mut gateway = server.gateway_address().ok_or_else(lacks)?;
+            match gateway {
+                _ if !gateway.ip().is_unspecified() => {}
+                SocketAddr::V4(_) => gateway.set_ip(Ipv4Addr::LOCALHOST.into()),
+                SocketAddr::V6(_) => gateway.set_ip(Ipv6Addr::LOCALHOST.into()),
+            }
+            Ok::<_, io::Error>((region, gateway))
+        });
+        let client = || server.client().map_err(io::Error::other);
+        Ok(Self {
+            layout: server.layout().clone(),
+            tls: security.tls().cloned(),
+            plain: [client()?, client()?, client()?, client()?],
+            demanding: Mutex::default(),
+            discovery: tokio::sync::Mutex::default(),
+            region: region.transpose()?,
+            abroad: OnceCell::new(),
+            idle: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn plain(&self, class: Class) -> LedgerClient {
+        self.plain[class as usize].clone()
+    }
+
+    /// Returns a client whose reads miss at most the writes of this many milliseconds.
+    pub(crate) fn fresh(&self, class: Class, ms: u32) -> Result<LedgerClient, Problem> {
+        let step = STALENESS_STEPS.into_iter().rfind(|step| *step <= ms);
+        let freshness = step.map_or(Freshness::Quorum, Freshness::WithinMs);
+        let make = || self.plain(class).with_freshness(freshness);
+        (self.cached(class, Demand::Fresh(freshness), make)).map_err(unavailable)
+    }
+
+    /// Returns a client whose writes have this durability.
+    pub(crate) async fn durable(&self, durability: Durability) -> Result<LedgerClient, Problem> {
+        let from = |base: LedgerClient| {
+            let make = || base.with_durability(durability);
+            self.cached(Class::Write, Demand::Durable(durability), make)
+        };
+        if let Ok(client) = from(self.plain(Class::Write)) {
+            return Ok(client);
+        }
+        // Nodes may have joined since this one has started.
+        let _alone = self.discovery.lock().await;
+        let places =
+            Vec::from_iter((self.layout.nodes.iter()).map(|node| Place::from(node.address)));
+        let (cluster, tls) = (self.layout.cluster, self.tls.clone());
+        let connect =
+            move || LedgerClient::connect_by_name(cluster, &places, tls).map_err(unavailable);
+        from(blocking(connect).await?).map_err(|error| match error {
+            DemandError::Impossible { nodes, .. } => IMPOSSIBLE.because(format!(
+                "the cluster has only the nodes {nodes:?}; choose copies or copy_on among them"
+            )),
+            error => unavailable(error),
+        })
+    }
+
+    fn cached(
+        &self,
+        class: Class,
+        demand: Demand,
+        make: impl FnOnce() -> Result<LedgerClient, DemandError>,
+    ) -> Result<LedgerClient, DemandError> {
+        let mut all = lock(&self.demanding);
+        if let Some((.., client)) = all.iter().find(|one| (one.0, one.1) == (class, demand)) {
+            return Ok(client.clone());
+        }
+        let client = make()?;
+        all.push((class, demand, client.clone()));
+        Ok(client)
+    }
+
+    /// Returns true if events in these ledgers need the gateway, which alone knows the map's rules.
+    /// That includes a chain with a ledger that the map lacks, because the map may be outdated.
+    pub(crate) fn may_leave_region(
+        &self,
+        ledgers: impl Iterator<Item = u32>,
+        has_chain: impl FnOnce() -> bool,
+    ) -> bool {
+        let Some(map) = self.region.as_ref().map(|(region, _)| region.map()) else {
+            return false;
+        };
+        let (mut has_own, mut has_unmapped) = (false, false);
+        for ledger in ledgers.filter(|ledger| *ledger != 0) {
+            match map.keeper_of(ledger).map(|at| map.all[at].cluster) {
+                None => has_unmapped = true,
+                Some(cluster) if cluster == self.layout.cluster => has_own = true,
+                Some(_) => return true,
+            }
+        }
+        has_own && has_unmapped && has_chain()
+    }
+
+    /// Returns the client for payments to other regions.
+    pub(crate) async fn abroad(&self) -> Result<LedgerClient, Problem> {
+        let gateways = Vec::from_iter(self.region.iter().map(|(_, gateway)| *gateway));
+        let cluster = self.layout.cluster;
+        let connect = move || {
+            LedgerClient::connect_to_gateways(cluster, &gateways, None).map_err(unavailable)
+        };
+        self.abroad
+            .get_or_try_init(|| blocking(connect))
+            .await
+            .cloned()
+    }
+
+    /// Lends out a blocking client of single groups, whose requests have this timeout.
+    pub(crate) fn with_groups<T>(
+        &self,
+        timeout: Duration,
+        work: impl FnOnce(&mut Client) -> T,
+    ) -> T {
+        let idle = lock(&self.idle).pop();
+        let mut client = idle.unwrap_or_else(|| {
+            let client = Client::new(self.layout.clone(), SystemClock.wall().into());
+            self.tls.iter().cloned().fold(client, Client::with_tls)
+        });
+        client.set_patience(timeout);
+        let outcome = work(&mut client);
+        lock(&self.idle).push(client);
+        outcome
+    }
+}
+
+/// The future reply of a call, as the bytes of its records.
+pub(crate) type Reply = Pin<Box<dyn Future<Output = Result<Vec<u8>, LedgerClientError>> + Send>>;
+
+fn as_bytes<R>(pending: Pending<R>) -> Reply
+where
+    R: FromBytes + IntoBytes + Immutable + KnownLayout + Unaligned + Clone + 'static,
+{
+    Box::pin(async { Ok(pending.await?.as_bytes().to_vec()) })
+}
+
+fn view<T: FromBytes + Immutable + KnownLayout + Unaligned>(bytes: &[u8]) -> &[T] {
+    <[T]>::ref_from_bytes(bytes).expect("the route has the records of its operation")
+}
+
+macro_rules! call_one {
+    ($client:ident $bytes:ident $body:tt {}) => {
+        None
+    };
+    ($client:ident $bytes:ident [U128; $max:ident] {$call:ident, $c:ident}) => {{
+        let ids = Vec::from_iter(view($bytes).iter().copied().map(u128::from_le_bytes));
+        Some($client.$call(&ids).map(as_bytes))
+    }};
+    ($client:ident $bytes:ident [$event:ident; $max:ident] {$call:ident, $c:ident}) => {
+        Some($client.$call(view($bytes)).map(as_bytes))
+    };
+    ($client:ident $bytes:ident ($filter:ident) {$call:ident, $c:ident}) => {
+        Some($client.$call(&view($bytes)[0]).map(as_bytes))
+    };
+}
+
+macro_rules! define_call {
+    ($($access:ident {$(
+        $(#[$doc:meta])* $number:literal $NAME:ident $Variant:ident $body:tt => $reply:tt $calls:tt;
+    )*})*) => {
+        /// Calls the client's method for an operation, with the records in `bytes`.
+        pub(crate) fn call(
+            client: &LedgerClient,
+            operation: u8,
+            bytes: &[u8],
+        ) -> Result<Reply, LedgerClientError> {
+            let sent = match operation {
+                $($($number => call_one!(client bytes $body $calls),)*)*
+                _ => None,
+            };
+            sent.expect("the route's operation has a call")
+        }
+    };
+}
+
+ledger::operations!(define_call);

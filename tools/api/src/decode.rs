@@ -1,0 +1,302 @@
+//! Parses bodies and queries into the ledger's records.
+//!
+//! It accepts only what the OpenAPI description allows. A name that is unknown or repeated is an
+//! error, because a mistyped filter or flag would otherwise go unnoticed.
+
+use std::cell::Cell;
+use std::fmt;
+
+use serde::de::{
+    Deserialize, DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Unexpected, Visitor,
+};
+use serde_json::value::RawValue;
+use tables::numbers::EXACT_MAX;
+use zerocopy::FromBytes;
+
+use crate::problem::{MALFORMED, Problem, TOO_LARGE, quoted};
+use crate::records::{Field, Kind, Options, Record};
+use crate::routes::{Form, Route};
+
+/// The name of the parameter that holds a cursor.
+pub(crate) const AFTER: &str = "after";
+
+/// The values of a request's path and query.
+#[derive(Debug)]
+pub(crate) struct Parameters {
+    pub(crate) options: Options,
+    /// The key or the filter of the operation, if the route has one.
+    pub(crate) record: Vec<u8>,
+    pub(crate) after: Option<String>,
+}
+
+/// Parses a query, and the text that the path has at the place of the route's variable.
+pub(crate) fn parameters(
+    route: &Route,
+    variable: &str,
+    query: &str,
+) -> Result<Parameters, Problem> {
+    let records = [Some(route.options()), route.parameters()];
+    let mut filled = records.map(|record| vec![0; record.map_or(0, |record| record.bytes)]);
+    let fields = records.iter().enumerate();
+    let fields = fields.filter_map(|(at, record)| Some((at, (*record)?.fields)));
+    let fields = fields.flat_map(|(at, fields)| fields.iter().map(move |field| (at, field)));
+    let in_path = route.variable().map(|name| (name.into(), variable.into()));
+    let in_query = url::form_urlencoded::parse(query.as_bytes());
+    let (mut given, mut after) = (0_u32, None);
+    for (name, text) in in_path.into_iter().chain(in_query) {
+        if matches!(route.form, Form::Changes) && name == AFTER && after.is_none() {
+            after = Some(text.into_owned());
+            continue;
+        }
+        let mut all = fields.clone().enumerate();
+        let found = all.find(|(place, (_, field))| field.name == name && given >> place & 1 == 0);
+        let Some((place, (at, field))) = found else {
+            let names = fields.map(|(_, field)| field.name);
+            let names = Vec::from_iter(names.filter(|name| Some(*name) != route.variable()));
+            let (name, names) = (quoted(&name), names.join(", "));
+            let cause = format!("the parameter {name} is unknown or repeated; use {names}");
+            return Err(MALFORMED.because(cause));
+        };
+        let refuse = || format!("{name} is {}; give {}", quoted(&text), expected(field));
+        let value = of_text(field, &text).ok_or_else(|| MALFORMED.because(refuse()))?;
+        field.set(&mut filled[at], value);
+        given |= 1 << place;
+    }
+    for (_, (at, field)) in (fields.enumerate()).filter(|(place, _)| given >> place & 1 == 0) {
+        field.set(&mut filled[at], field.default.unwrap_or(0).into());
+    }
+    let [options, record] = filled;
+    Ok(Parameters {
+        options: Options::read_from_bytes(&options).expect("the record has its size"),
+        record,
+        after,
+    })
+}
+
+/// Describes the values that a field takes.
+fn expected(field: &Field) -> String {
+    let (low, high) = field.bounds();
+    match field.kind {
+        Kind::Flags(names) => format!("a list of names out of {}", names.join(", ")),
+        Kind::Switch(_) => "true or false".to_owned(),
+        _ if !field.is_wide() => format!("a whole number from {low} to {high}, without quotes"),
+        kind => {
+            let other = match (kind, field.bytes) {
+                (Kind::Amount, _) => " or \"max\"",
+                (_, 16) => " or a UUID",
+                _ => "",
+            };
+            let bits = 8 * field.bytes;
+            format!("a whole number of {bits} bits{other}; in JSON it needs quotes from 2^53 on")
+        }
+    }
+}
+
+fn of_text(field: &Field, text: &str) -> Option<u128> {
+    let (low, high) = field.bounds();
+    let is_decimal =
+        || text.len() <= high.ilog10() as usize + 1 && text.bytes().all(|one| one.is_ascii_digit());
+    match (field.kind, text) {
+        (Kind::Switch(bit), "true") => Some(bit.into()),
+        (Kind::Switch(_), "false") => Some(0),
+        (Kind::Switch(_) | Kind::Flags(_), _) => None,
+        (Kind::Amount, "max") => Some(high),
+        _ if is_decimal() => text.parse().ok().filter(|one| (low..=high).contains(one)),
+        (Kind::Number, _) if field.bytes == 16 => tables::numbers::uuid(text),
+        _ => None,
+    }
+}
+
+/// Parses a JSON list of at most `most` records, and returns their bytes.
+pub(crate) fn list(record: &Record, most: usize, json: &[u8]) -> Result<Vec<u8>, Problem> {
+    let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
+    let (mut records, place) = (Vec::new(), Cell::new((None, None)));
+    let mut parser = serde_json::Deserializer::from_slice(json);
+    let visitor = List {
+        record,
+        most,
+        records: &mut records,
+        place: &place,
+    };
+    let parsed = parser.deserialize_seq(visitor).and_then(|()| parser.end());
+    let Err(error) = parsed else {
+        return Ok(records);
+    };
+    let pointer = match place.get() {
+        (Some(index), _) if index == most => {
+            let cause = format!("the list has more than {most} elements; send several requests");
+            return Err(TOO_LARGE.because(cause));
+        }
+        (Some(index), Some(name)) => format!("/{index}/{name}"),
+        (Some(index), None) => format!("/{index}"),
+        (None, _) => "the body".to_owned(),
+    };
+    // The parser's own messages can quote a string of any length.
+    let error = String::from_iter(error.to_string().chars().take(500));
+    Err(MALFORMED.because(format!("{pointer}: {error}")))
+}
+
+/// The index of the element and the name of the field that are being parsed.
+type Place = Cell<(Option<usize>, Option<&'static str>)>;
+
+struct List<'a> {
+    record: &'a Record,
+    most: usize,
+    records: &'a mut Vec<u8>,
+    place: &'a Place,
+}
+
+impl<'de> Visitor<'de> for List<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a list in [ ], even for a single element")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut elements: A) -> Result<(), A::Error> {
+        while elements.next_element_seed(&mut self)?.is_some() {}
+        Ok(())
+    }
+}
+
+/// Parses one element, and appends it to the list.
+impl<'de> DeserializeSeed<'de> for &mut List<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<(), D::Error> {
+        let (start, record, place) = (self.records.len(), self.record, self.place);
+        let index = start / record.bytes;
+        place.set((Some(index), None));
+        if index == self.most {
+            return Err(Error::custom("too many elements"));
+        }
+        self.records.resize(start + record.bytes, 0);
+        let bytes = &mut self.records[start..];
+        match record.bare() {
+            Some(field) => field.set(bytes, Value(field).deserialize(parser)?),
+            None => parser.deserialize_map(Object(record, bytes, place))?,
+        }
+        place.set((None, None));
+        Ok(())
+    }
+}
+
+struct Object<'a>(&'a Record, &'a mut [u8], &'a Place);
+
+impl<'de> Visitor<'de> for Object<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<(), A::Error> {
+        let (Self(record, bytes, place), mut given) = (self, 0_u32);
+        let (index, names) = (place.get().0, record.fields.iter().map(|field| field.name));
+        while let Some(at) = members.next_key_seed(OneOf(names.clone()))? {
+            let field = &record.fields[at];
+            place.set((index, Some(field.name)));
+            if given >> at & 1 == 1 {
+                return Err(Error::custom("the field is repeated"));
+            }
+            field.set(bytes, members.next_value_seed(Value(field))?);
+            given |= 1 << at;
+            place.set((index, None));
+        }
+        let mut fields = record.fields.iter().enumerate();
+        match fields.find(|(at, field)| field.default.is_none() && given >> at & 1 == 0) {
+            Some((_, field)) => Err(Error::missing_field(field.name)),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Parses one of these names into its index.
+struct OneOf<I>(I);
+
+impl<'de, I: Iterator<Item = &'static str> + Clone> DeserializeSeed<'de> for OneOf<I> {
+    type Value = usize;
+
+    fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<usize, D::Error> {
+        parser.deserialize_str(self)
+    }
+}
+
+impl<I: Iterator<Item = &'static str> + Clone> Visitor<'_> for OneOf<I> {
+    type Value = usize;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "one of {}", Vec::from_iter(self.0.clone()).join(", "))
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<usize, E> {
+        let found = self.0.clone().position(|name| name == text);
+        found.ok_or_else(|| {
+            let names = Vec::from_iter(self.0).join(", ");
+            E::custom(format!("{} is unknown; use {names}", quoted(text)))
+        })
+    }
+}
+
+/// Parses the value of a field.
+struct Value(&'static Field);
+
+impl<'de> DeserializeSeed<'de> for Value {
+    type Value = u128;
+
+    fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<u128, D::Error> {
+        if matches!(self.0.kind, Kind::Flags(_)) {
+            return parser.deserialize_seq(self);
+        }
+        // A number is taken from its text, because a double could round it.
+        let json = <&RawValue>::deserialize(parser)?.get();
+        of_json(self.0, json).ok_or_else(|| {
+            Error::custom(format!(
+                "{} is invalid; give {}",
+                quoted(json),
+                expected(self.0)
+            ))
+        })
+    }
+}
+
+impl<'de> Visitor<'de> for Value {
+    type Value = u128;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&expected(self.0))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<u128, A::Error> {
+        let Kind::Flags(names) = self.0.kind else {
+            return Err(Error::invalid_type(Unexpected::Seq, &self));
+        };
+        let mut bits = 0;
+        while let Some(bit) = list.next_element_seed(OneOf(names.iter().copied()))? {
+            bits |= 1 << bit;
+        }
+        Ok(bits)
+    }
+}
+
+fn of_json(field: &Field, json: &str) -> Option<u128> {
+    if let Some(string) = json.strip_prefix('"') {
+        let value = match string.contains('\\') {
+            true => of_text(field, &serde_json::from_str::<String>(json).ok()?),
+            false => of_text(field, string.strip_suffix('"')?),
+        };
+        return value.filter(|_| field.is_wide());
+    }
+    // In JSON Schema, 5.0 and -0 are integers.
+    let (whole, fraction) = json.split_once('.').unwrap_or((json, ""));
+    let number: u64 = if whole == "-0" {
+        0
+    } else {
+        whole.parse().ok()?
+    };
+    let is_exact = number <= EXACT_MAX && fraction.bytes().all(|digit| digit == b'0');
+    Some(number.into()).filter(|number| is_exact && *number <= field.bounds().1)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,132 @@
+//! Writes the ledger's records as JSON, in which a field always has the same type.
+
+use std::io::Write;
+
+use engine::changes::{Event, Position};
+use engine::{Account, CreateResult, GroupId};
+use ledger::credit_limit::CreditLimit;
+use tables::changes::{self, type_name};
+use tables::fields::flag_names;
+use zerocopy::{FromBytes, IntoBytes};
+
+use crate::records::{ACCOUNT, CREDIT_LIMIT, Field, Kind, Record, TRANSFER};
+use crate::routes::Statuses;
+
+/// The type of a change that creates an account.
+pub(crate) const ACCOUNT_CREATED: &str = "account";
+
+/// Appends elements between two brackets, with commas between them.
+fn joined<T>(
+    out: &mut Vec<u8>,
+    [open, close]: &[u8; 2],
+    elements: impl IntoIterator<Item = T>,
+    mut write: impl FnMut(&mut Vec<u8>, T),
+) {
+    out.push(*open);
+    for (at, element) in elements.into_iter().enumerate() {
+        out.extend((at > 0).then_some(b','));
+        write(out, element);
+    }
+    out.push(*close);
+}
+
+/// Appends one of Quorate's own words, none of which needs an escape.
+fn word(out: &mut Vec<u8>, text: &str) {
+    for part in ["\"", text, "\""] {
+        out.extend_from_slice(part.as_bytes());
+    }
+}
+
+fn number(out: &mut Vec<u8>, value: u128, is_string: bool) {
+    out.extend(is_string.then_some(b'"'));
+    serde_json::to_writer(&mut *out, &value).expect("memory takes any write");
+    out.extend(is_string.then_some(b'"'));
+}
+
+fn value(out: &mut Vec<u8>, field: &Field, bytes: &[u8]) {
+    match (field.kind, field.get(bytes)) {
+        (Kind::Flags(names), bits) => joined(out, b"[]", flag_names(names, bits as u16), word),
+        (Kind::Switch(bit), bits) if bits as u32 & bit == 0 => out.extend_from_slice(b"false"),
+        (Kind::Switch(_), _) => out.extend_from_slice(b"true"),
+        (_, value) => number(out, value, field.is_wide()),
+    }
+}
+
+pub(crate) fn record(out: &mut Vec<u8>, record: &Record, bytes: &[u8]) {
+    if let Some(field) = record.bare() {
+        return value(out, field, bytes);
+    }
+    joined(out, b"{}", record.fields, |out, field| {
+        word(out, field.name);
+        out.push(b':');
+        value(out, field, bytes);
+    });
+}
+
+pub(crate) fn list(out: &mut Vec<u8>, of: &Record, bytes: &[u8]) {
+    let rows = bytes.chunks_exact(of.bytes);
+    joined(out, b"[]", rows, |out, row| record(out, of, row));
+}
+
+/// Appends the result of each event, together with the event's id.
+pub(crate) fn results(
+    out: &mut Vec<u8>,
+    (of, statuses): (&Record, &Statuses),
+    events: &[u8],
+    results: &[u8],
+) {
+    let results = <[CreateResult]>::ref_from_bytes(results).unwrap_or_default();
+    let pairs = events.chunks_exact(of.bytes).zip(results);
+    joined(out, b"[]", pairs, |out, (event, result)| {
+        out.extend_from_slice(b"{\"id\":");
+        value(out, &of.fields[0], event);
+        out.extend_from_slice(b",\"status\":");
+        // A newer node may know more statuses.
+        match (statuses.name_of)(result.status.get()) {
+            Some(name) => word(out, name),
+            None => number(out, result.status.get().into(), true),
+        }
+        out.extend_from_slice(b",\"timestamp\":");
+        number(out, result.timestamp.get().into(), true);
+        out.push(b'}');
+    });
+}
+
+/// Appends an event of the stream of changes as one JSON object, with the cursor if one is given.
+pub fn change(out: &mut Vec<u8>, group: GroupId, event: &Event, cursor: Option<&Position>) {
+    let name = event.change().map_or(ACCOUNT_CREATED, type_name);
+    _ = write!(out, "{{\"type\":\"{name}\",\"group\":{}", group.0);
+    if event.timestamp() != 0 {
+        _ = write!(out, ",\"timestamp\":\"{}\"", event.timestamp());
+    }
+    let mut member = |name: &str, of: &Record, bytes: &[u8]| {
+        _ = write!(out, ",\"{name}\":");
+        record(out, of, bytes);
+    };
+    match (event.account(), event.change()) {
+        (Some(account), _) => member("account", &ACCOUNT, account.as_bytes()),
+        (_, Some(change)) if changes::moves_money(change) => {
+            let [debit, credit]: [Account; 2] = changes::accounts(change);
+            member("transfer", &TRANSFER, changes::transfer(change).as_bytes());
+            member("debit_account", &ACCOUNT, debit.as_bytes());
+            member("credit_account", &ACCOUNT, credit.as_bytes());
+        }
+        (_, Some(change)) if name == changes::CREDIT_LIMIT => {
+            let limit = CreditLimit {
+                id: change.transfer_id,
+                account_id: change.debit_account.id,
+                amount: change.transfer_amount,
+                timestamp: change.timestamp,
+                ledger: change.ledger,
+                ..CreditLimit::default()
+            };
+            member("credit_limit", &CREDIT_LIMIT, limit.as_bytes());
+        }
+        (_, Some(change)) => _ = write!(out, ",\"id\":\"{}\"", change.transfer_id),
+        (None, None) => {}
+    }
+    if let Some(cursor) = cursor {
+        _ = write!(out, ",\"cursor\":\"{cursor}\"");
+    }
+    out.push(b'}');
+}

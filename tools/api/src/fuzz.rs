@@ -1,0 +1,32 @@
+//! The check that the fuzz target and the property tests share.
+
+use engine::changes::Position;
+
+use crate::routes::{Form, ROUTES};
+use crate::{decode, encode};
+
+/// Gives the bytes to every parser of requests.
+///
+/// # Panics
+/// Panics if something was accepted, but is read differently after it has been written again.
+pub fn check(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    for route in ROUTES {
+        drop(decode::parameters(route, "1", &text));
+        drop(
+            route
+                .matches(&text)
+                .map(|value| decode::parameters(route, value, "")),
+        );
+        if let Form::Write(record, _) | Form::Lookup(record, _) = route.form
+            && let Ok(records) = decode::list(record, 4, bytes)
+        {
+            let mut json = Vec::new();
+            encode::list(&mut json, record, &records);
+            assert_eq!(decode::list(record, 4, &json).ok(), Some(records));
+        }
+    }
+    if let Ok(position) = text.parse::<Position>() {
+        assert_eq!(position.to_string().parse(), Ok(position));
+    }
+}

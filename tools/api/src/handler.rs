@@ -1,0 +1,405 @@
+//! Takes one request from its bytes to its response.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use engine::{Durability, GroupId, LedgerClient, LedgerClientError};
+use http_body_util::BodyExt;
+use hyper::body::{Body as _, Incoming};
+use hyper::header::{ALLOW, CONTENT_TYPE, EXPECT, HOST, HeaderValue, ORIGIN};
+use hyper::http::request::Parts;
+use net::tls::name::Holder;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::budget::{Budget, Share};
+use crate::changes;
+use crate::clients::{Class, Clients, blocking, call, unavailable};
+use crate::decode::{self, Parameters};
+use crate::limits::*;
+use crate::listener::Caller;
+use crate::problem::*;
+use crate::records::{FROM_LEADERS, Options, Record};
+use crate::response::{self, Body, JSON, Response};
+use crate::routes::{Form, ROUTES, Route, Statuses};
+use crate::{encode, openapi};
+
+const DESCRIPTION_PATH: &str = "/openapi.json";
+
+/// The state that all requests of a node share.
+pub(crate) struct Handler {
+    pub(crate) clients: Clients,
+    description: Bytes,
+    reads: Arc<Budget>,
+    writes: Arc<Budget>,
+    slow_writes: Arc<Budget>,
+    group_reads: Arc<Budget>,
+}
+
+/// A request whose route and parameters are valid, and which its sender may make.
+struct Admitted {
+    route: &'static Route,
+    parameters: Parameters,
+    holder: Option<Holder>,
+    deadline: Instant,
+}
+
+pub(crate) fn header<'a>(request: &'a Parts, name: &str) -> Option<&'a str> {
+    let value = request.headers.get(name)?;
+    Some(value.to_str().unwrap_or_default())
+}
+
+impl Handler {
+    pub(crate) fn new(clients: Clients) -> Self {
+        let memory = |refusal| Budget::new(MEMORY_BYTES_MAX, refusal);
+        Self {
+            clients,
+            description: format!("{:#}\n", openapi::description()).into(),
+            reads: memory("too many reads or their replies are waiting"),
+            writes: memory("too many writes are waiting"),
+            slow_writes: memory("too many writes are waiting for other regions or for more copies"),
+            group_reads: Budget::new(GROUP_READS_MAX, "too many streams and audits are running"),
+        }
+    }
+
+    pub(crate) async fn answer(
+        self: Arc<Self>,
+        caller: Caller,
+        request: hyper::Request<Incoming>,
+    ) -> Response {
+        let (request, mut body) = request.into_parts();
+        let problem = match self.serve(&caller, &request, &mut body).await {
+            Ok(response) => return response,
+            Err(problem) => problem,
+        };
+        if *problem.kind != BODY_LATE && !request.headers.contains_key(EXPECT) {
+            discard(&mut body).await;
+        }
+        let is_wrong_method = *problem.kind == WRONG_METHOD;
+        let mut response = Response::from(problem);
+        if is_wrong_method && let Ok(methods) = HeaderValue::from_str(&methods(request.uri.path()))
+        {
+            response.headers_mut().insert(ALLOW, methods);
+        }
+        response
+    }
+
+    async fn serve(
+        self: Arc<Self>,
+        caller: &Caller,
+        request: &Parts,
+        body: &mut Incoming,
+    ) -> Result<Response, Problem> {
+        let holder = caller.holder()?;
+        refuse_web_pages(request, holder.is_some())?;
+        let path = request.uri.path();
+        let method = Some(request.method.as_str()).filter(|method| *method != "HEAD");
+        let method = method.unwrap_or("GET");
+        let mut routes = ROUTES.iter().filter(|route| route.method() == method);
+        let Some((route, variable)) = routes.find_map(|one| Some((one, one.matches(path)?))) else {
+            return self.without_route(method, path);
+        };
+        check_rights(holder, route)?;
+        let parameters = decode::parameters(route, variable, request.uri.query().unwrap_or(""))?;
+        let (options, patience) = (parameters.options, patience(&parameters.options));
+        let mut admitted = Admitted {
+            route,
+            parameters,
+            holder,
+            deadline: Instant::now() + patience,
+        };
+        match &route.form {
+            Form::Write(event, statuses) => {
+                let events = admitted.receive(&self.writes, event, request, body).await?;
+                self.write(&admitted, (event, statuses), events).await
+            }
+            Form::Lookup(key, row) => {
+                let keys = admitted.receive(&self.reads, key, request, body).await?;
+                let rows = keys.len() / key.bytes;
+                admitted.parameters.record = keys;
+                self.read(&admitted, row, rows).await
+            }
+            Form::Get(_, row) => self.read(&admitted, row, 1).await,
+            Form::Query(filter, row) => {
+                let limit = column(filter, "limit", &admitted.parameters.record).sum::<u128>();
+                self.read(&admitted, row, limit as usize).await
+            }
+            Form::Group(record) => {
+                let share = self.group_reads.take(holder, 1)?;
+                let group = GroupId(options.group.get().into());
+                blocking(move || self.read_group((group, route.operation), record, patience, share))
+                    .await
+            }
+            Form::Changes => {
+                let share = self.group_reads.take(holder, 1)?;
+                changes::serve(self, caller.clone(), request, admitted.parameters, share).await
+            }
+        }
+    }
+
+    /// Answers the paths that explain the API, and refuses all others.
+    fn without_route(&self, method: &str, path: &str) -> Result<Response, Problem> {
+        let whole = |media_type, text| Ok(response::new(media_type, Body::Whole(Some(text))));
+        let name = path.strip_prefix(TYPE_PREFIX);
+        match (method, KINDS.iter().find(|kind| name == Some(kind.name))) {
+            ("GET", _) if path == DESCRIPTION_PATH || path == "/" => {
+                whole(JSON, self.description.clone())
+            }
+            ("GET", Some(kind)) => whole("text/plain", format!("{}\n", kind.title).into()),
+            _ if methods(path).is_empty() => Err(NOT_FOUND.because(format!(
+                "{} is no path of this API; GET {DESCRIPTION_PATH} lists them",
+                quoted(path)
+            ))),
+            _ => Err(WRONG_METHOD.because(format!("use {}", methods(path)))),
+        }
+    }
+
+    async fn write(
+        &self,
+        admitted: &Admitted,
+        (event, statuses): (&'static Record, &Statuses),
+        events: Vec<u8>,
+    ) -> Result<Response, Problem> {
+        let has_chain = || column(event, "flags", &events).any(|flags| flags & 1 == 1);
+        let ledgers = column(event, "ledger", &events).map(|ledger| ledger as u32);
+        let is_abroad = self.clients.may_leave_region(ledgers, has_chain);
+        let durability = durability(&admitted.parameters.options, is_abroad)?;
+        let is_slow = is_abroad || durability.is_some();
+        let budget = if is_slow {
+            &self.slow_writes
+        } else {
+            &self.writes
+        };
+        let share = admitted.reserve(budget, events.len() / event.bytes)?;
+        let client = async {
+            match durability {
+                Some(durability) => self.clients.durable(durability).await,
+                None if is_abroad => self.clients.abroad().await,
+                None => Ok(self.clients.plain(Class::Write)),
+            }
+        };
+        let client: LedgerClient = timeout_at(admitted.deadline, client)
+            .await
+            .map_err(late)??;
+        let reply = call(&client, admitted.route.operation, &events).map_err(unsent)?;
+        // A write cannot be withdrawn, so it keeps its share even if its sender stops waiting.
+        let task = tokio::spawn(async { (reply.await, share) });
+        let cause = match timeout_at(admitted.deadline, task).await {
+            Ok(Ok((Ok(results), share))) => {
+                let mut text = Vec::with_capacity(6 * results.len() + 3);
+                encode::results(&mut text, (event, statuses), &events, &results);
+                text.push(b'\n');
+                return Ok(response::json(text, share));
+            }
+            Ok(Ok((Err(error @ LedgerClientError::Refused(_)), _))) => {
+                return Err(unavailable(error));
+            }
+            Ok(Ok((Err(error), _))) => error.to_string(),
+            Ok(Err(_)) | Err(_) => "the cluster has not answered in time".to_owned(),
+        };
+        Err(OUTCOME_UNKNOWN.because(format!(
+            "{cause}, and the write may still happen; send the same request with the same ids to \
+             any node, which executes it at most once"
+        )))
+    }
+
+    /// Executes a lookup or a query that returns at most `rows` rows.
+    async fn read(
+        &self,
+        admitted: &Admitted,
+        row: &Record,
+        rows: usize,
+    ) -> Result<Response, Problem> {
+        let (route, share) = (admitted.route, admitted.reserve(&self.reads, rows)?);
+        let class = match admitted.holder {
+            Some(Holder::Auditor(_)) => Class::Audit,
+            _ if matches!(route.form, Form::Query(..)) => Class::Scan,
+            _ => Class::Lookup,
+        };
+        let client = match admitted.parameters.options.max_staleness_ms.get() {
+            FROM_LEADERS => self.clients.plain(class),
+            ms => self.clients.fresh(class, ms)?,
+        };
+        let reply = call(&client, route.operation, &admitted.parameters.record).map_err(unsent)?;
+        let found = timeout_at(admitted.deadline, reply).await.map_err(late)?;
+        let (found, mut text) = (found.map_err(unavailable)?, Vec::new());
+        match route.form {
+            Form::Get(key, _) if found.is_empty() => {
+                let id = key.fields[0].get(&admitted.parameters.record);
+                let cause = format!("nothing has the id {id}, or had it at the given time");
+                return Err(NOT_FOUND.because(cause));
+            }
+            Form::Get(..) => encode::record(&mut text, row, &found),
+            _ => encode::list(&mut text, row, &found),
+        }
+        text.push(b'\n');
+        Ok(response::json(text, share))
+    }
+
+    /// Executes a read of one group, and blocks meanwhile.
+    fn read_group(
+        &self,
+        (group, operation): (GroupId, u8),
+        record: &Record,
+        patience: Duration,
+        share: Share,
+    ) -> Result<Response, Problem> {
+        let last = self.clients.layout.groups - 1;
+        if group.0 > last {
+            return Err(NOT_FOUND.because(format!("the cluster has the groups 0 to {last}")));
+        }
+        let ask = |client: &mut engine::Client| client.request(group, operation, Bytes::new());
+        let reply = self
+            .clients
+            .with_groups(patience, ask)
+            .map_err(unavailable)?;
+        let reply = reply.get(..record.bytes);
+        let mut text = Vec::new();
+        encode::record(
+            &mut text,
+            record,
+            reply.ok_or_else(|| unavailable("the reply is too short"))?,
+        );
+        text.push(b'\n');
+        Ok(response::json(text, share))
+    }
+}
+
+impl Admitted {
+    fn reserve(&self, budget: &Arc<Budget>, rows: usize) -> Result<Share, Problem> {
+        budget.take(self.holder, REQUEST_BYTES + rows * ROW_BYTES)
+    }
+
+    /// Reads the body, and parses it as a list of records.
+    async fn receive(
+        &self,
+        budget: &Arc<Budget>,
+        element: &Record,
+        request: &Parts,
+        body: &mut Incoming,
+    ) -> Result<Vec<u8>, Problem> {
+        let declared = header(request, CONTENT_TYPE.as_str()).unwrap_or_default();
+        let media_type = declared.split(';').next().unwrap_or_default();
+        if !media_type.trim().eq_ignore_ascii_case(JSON) {
+            let fix = format!("add the header  Content-Type: {JSON}");
+            return Err(NOT_JSON.because(format!("its type is {}; {fix}", quoted(declared))));
+        }
+        let too_large = || {
+            let most = BODY_BYTES_MAX >> 20;
+            TOO_LARGE.because(format!(
+                "the body has more than {most} MiB; send several requests"
+            ))
+        };
+        let announced = body.size_hint().lower().try_into().ok();
+        let announced = announced
+            .filter(|bytes| *bytes <= BODY_BYTES_MAX)
+            .ok_or_else(too_large)?;
+        let mut shares = vec![budget.take(self.holder, announced)?];
+        let mut text = Vec::with_capacity(announced);
+        let read = async {
+            while let Some(frame) = body.frame().await {
+                let frame = frame.map_err(|error| MALFORMED.because(error.to_string()))?;
+                text.extend_from_slice(frame.data_ref().map_or(&[][..], |data| data));
+                if text.len() > BODY_BYTES_MAX {
+                    return Err(too_large());
+                }
+                // A body in chunks announces no length, so its share grows with it.
+                while announced + (shares.len() - 1) * REQUEST_BYTES < text.len() {
+                    shares.push(budget.take(self.holder, REQUEST_BYTES)?);
+                }
+            }
+            Ok(())
+        };
+        let seconds = ARRIVAL_TIME.as_secs();
+        let late = |_| BODY_LATE.because(format!("send the body within {seconds} s"));
+        timeout(ARRIVAL_TIME, read).await.map_err(late)??;
+        decode::list(element, self.route.elements_max(), &text)
+    }
+}
+
+/// Reads the rest of a refused body. A client that is still sending would otherwise get a reset of
+/// its connection in place of the refusal.
+pub(crate) async fn discard(body: &mut Incoming) {
+    let read = async { while let Some(Ok(_)) = body.frame().await {} };
+    // If the body does not end in time, the connection is closed after the response.
+    let _ = timeout(ARRIVAL_TIME, read).await;
+}
+
+/// Returns the values of one field in a list of records.
+fn column<'a>(of: &Record, name: &str, records: &'a [u8]) -> impl Iterator<Item = u128> + use<'a> {
+    let field = of.fields.iter().find(|field| field.name == name);
+    (records.chunks_exact(of.bytes)).filter_map(move |record| Some(field?.get(record)))
+}
+
+/// Lists the methods of a path, as the header `Allow` does.
+fn methods(path: &str) -> String {
+    let routes = ROUTES.iter().filter(|route| route.matches(path).is_some());
+    let all = routes
+        .map(Route::method)
+        .chain((path == DESCRIPTION_PATH).then_some("GET"));
+    Vec::from_iter(all).join(", ")
+}
+
+fn patience(options: &Options) -> Duration {
+    Duration::from_millis(options.timeout_ms.get().into())
+}
+
+fn durability(options: &Options, is_abroad: bool) -> Result<Option<Durability>, Problem> {
+    match (options.copies.get(), options.copy_on.get()) {
+        (0, 0) => Ok(None),
+        _ if is_abroad => {
+            Err(IMPOSSIBLE.because("a payment abroad takes neither copies nor copy_on"))
+        }
+        (copies, 0) => Ok(Some(Durability::Copies(copies))),
+        (0, node) => Ok(Some(Durability::CopyOn(node))),
+        _ => Err(IMPOSSIBLE.because("give either copies or copy_on")),
+    }
+}
+
+fn late(_: tokio::time::error::Elapsed) -> Problem {
+    unavailable("the cluster has not answered in time")
+}
+
+fn unsent(error: LedgerClientError) -> Problem {
+    match error {
+        LedgerClientError::Busy => BUSY.because(error.to_string()),
+        LedgerClientError::TooMuch => TOO_LARGE.because(error.to_string()),
+        error => unavailable(error),
+    }
+}
+
+fn check_rights(holder: Option<Holder>, route: &Route) -> Result<(), Problem> {
+    // Only the cores know whether a node is still a member, so a node's certificate has no rights.
+    let is_allowed =
+        |holder: &Holder| !holder.is_node() && engine::access::allows(holder, route.operation);
+    match holder.filter(|holder| !is_allowed(holder)) {
+        None => Ok(()),
+        Some(holder) => Err(FORBIDDEN.because(format!(
+            "{holder} may not call {}; writes need a client's certificate, and reads a client's or an auditor's",
+            route.name
+        ))),
+    }
+}
+
+/// Refuses the requests that a web page makes through its visitor's browser, which can reach the
+/// loopback and may have a certificate.
+fn refuse_web_pages(request: &Parts, has_tls: bool) -> Result<(), Problem> {
+    let is_of_a_page = header(request, "sec-fetch-site").is_some_and(|site| site != "none");
+    if is_of_a_page || request.headers.contains_key(ORIGIN) {
+        return Err(FORBIDDEN.because("a web page may not use this API; call it from a server"));
+    }
+    // With DNS rebinding, a page's own host name leads to the loopback.
+    let host = header(request, HOST.as_str()).unwrap_or("localhost");
+    let name = host
+        .rsplit_once(':')
+        .filter(|(_, port)| !port.ends_with(']'));
+    let name = name.map_or(host, |(name, _)| name).trim_matches(['[', ']']);
+    match has_tls || name.eq_ignore_ascii_case("localhost") || name.parse::<IpAddr>().is_ok() {
+        true => Ok(()),
+        false => Err(FORBIDDEN.because(format!(
+            "the host {} is refused without TLS; use localhost or an IP address",
+            quoted(host)
+        ))),
+    }
+}

@@ -1,0 +1,84 @@
+//! Serves the ledger as an HTTP/JSON API.
+//!
+//! ```text
+//! listener   accepts connections, and checks their certificates
+//! handler    takes one request from its bytes to its response
+//! changes    the stream of changes, in pages and as server-sent events
+//! clients    the ledger clients that join requests into batches
+//! openapi    the description, generated from the two tables below
+//! routes     the table of paths and their operations
+//! records    the table of the ledger's records and their fields
+//! decode     parses bodies and queries into the ledger's records
+//! encode     writes those records as JSON
+//! ```
+//!
+//! - The API is a client of its cluster, so any node serves any request.
+//! - Every error but `outcome-unknown` means that the request has changed nothing.
+//! - Memory is reserved before a body is read and before a reply is built.
+
+mod budget;
+mod changes;
+mod clients;
+mod decode;
+pub mod encode;
+pub mod fuzz;
+mod handler;
+mod limits;
+mod listener;
+mod openapi;
+mod problem;
+mod records;
+mod response;
+mod routes;
+
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+use std::{io, thread};
+
+use engine::Server;
+use engine::security::Security;
+use tokio::sync::oneshot;
+
+use crate::clients::Clients;
+use crate::handler::Handler;
+
+/// A running API. Dropping it closes its port and its connections.
+#[derive(Debug)]
+pub struct Api {
+    _stop: oneshot::Sender<()>,
+}
+
+impl Api {
+    /// Returns whether the API may listen at an address. Without TLS, it must be on the loopback.
+    #[must_use]
+    pub fn may_listen(address: SocketAddr, security: &Security) -> bool {
+        security.tls().is_some() || address.ip().is_loopback()
+    }
+
+    /// Serves the ledger of `server` on a thread of its own. `security` must be the server's. In a
+    /// region, the server needs a gateway that this process may use without a certificate.
+    ///
+    /// # Errors
+    /// Fails if the API [may not listen](Self::may_listen) there, or if a thread cannot be started.
+    pub fn start(listener: TcpListener, server: &Server, security: &Security) -> io::Result<Self> {
+        if !Self::may_listen(listener.local_addr()?, security) {
+            let cause = "without TLS, the HTTP API listens only on the loopback";
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, cause));
+        }
+        let handler = Arc::new(Handler::new(Clients::new(server, security)?));
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_all().thread_name("quorate-http").build()?;
+        listener.set_nonblocking(true)?;
+        let listener = runtime.block_on(async { tokio::net::TcpListener::from_std(listener) })?;
+        runtime.spawn(listener::accept(listener, security.tls().cloned(), handler));
+        let (stop, stopped) = oneshot::channel();
+        let serve = move || {
+            // The wait always ends with an error, because the sender is only ever dropped.
+            let _ = runtime.block_on(stopped);
+            runtime.shutdown_background();
+        };
+        let thread = thread::Builder::new().name("quorate-http".to_owned());
+        thread.spawn(serve)?;
+        Ok(Self { _stop: stop })
+    }
+}

@@ -1,0 +1,32 @@
+//! The limits of the API, which `docs/http.md` lists too.
+
+use std::time::Duration;
+
+/// The most connections that are served at once. Each has one request at a time.
+pub(crate) const CONNECTIONS_MAX: usize = 1024;
+/// The most connections that are in their TLS handshake or are being refused. A further one
+/// replaces the oldest, so that silent connections keep nobody out.
+pub(crate) const ARRIVALS_MAX: usize = 256;
+/// The size limit of a request's first line and headers, which may contain a long cursor.
+pub(crate) const HEAD_BYTES_MAX: usize = 128 << 10;
+/// The size limit of a request's body. It holds the most events with all their fields.
+pub(crate) const BODY_BYTES_MAX: usize = 8 << 20;
+/// The most events or ids in a request, and the most rows in a reply.
+pub(crate) const ROWS_MAX: usize = 8189;
+
+/// The memory of each of the three kinds of requests: reads, local writes, and writes that wait for
+/// other regions or for more copies.
+pub(crate) const MEMORY_BYTES_MAX: usize = 128 << 20;
+/// The memory that a request counts for besides its rows. It also limits the number of requests.
+pub(crate) const REQUEST_BYTES: usize = 32 << 10;
+/// The memory that an event or a result counts for, as a record and as JSON together.
+pub(crate) const ROW_BYTES: usize = 1 << 10;
+/// The most requests for changes, audits and limits that run at once. Each has a thread.
+pub(crate) const GROUP_READS_MAX: usize = 64;
+
+/// The time in which a handshake or a body must arrive.
+pub(crate) const ARRIVAL_TIME: Duration = Duration::from_secs(10);
+/// The time after which a connection is closed if it is idle or does not read its reply.
+pub(crate) const IDLE_TIME: Duration = Duration::from_secs(75);
+
+const _: () = assert!(BODY_BYTES_MAX + ROWS_MAX * ROW_BYTES < MEMORY_BYTES_MAX / 4);

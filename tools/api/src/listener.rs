@@ -1,0 +1,153 @@
+//! Accepts connections, checks their certificates, and runs HTTP/1.1 on them.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use engine::tls::Tls;
+use futures_lite::FutureExt;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use net::tls::handshake::{Handshake, Peer};
+use net::tls::name::Holder;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::oneshot;
+use tokio_rustls::TlsAcceptor;
+
+use crate::budget::{Budget, Share};
+use crate::handler::{Handler, discard};
+use crate::limits::{ARRIVAL_TIME, ARRIVALS_MAX, CONNECTIONS_MAX, HEAD_BYTES_MAX, IDLE_TIME};
+use crate::problem::{FORBIDDEN, Problem};
+use crate::response::Response;
+
+/// The pause after a connection could not be accepted, for example for lack of descriptors.
+const PAUSE: Duration = Duration::from_millis(100);
+
+trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
+
+/// The other end of a connection, with its certificate if the node has TLS.
+#[derive(Clone, Debug)]
+pub(crate) struct Caller(Option<Arc<Mutex<Peer>>>);
+
+impl Caller {
+    /// Returns the holder of the certificate, and fails if that has been revoked or has ended.
+    pub(crate) fn holder(&self) -> Result<Option<Holder>, Problem> {
+        let check =
+            |peer: &Mutex<Peer>| peer.lock().unwrap_or_else(PoisonError::into_inner).check();
+        let checked = self.0.as_deref().map(check).transpose();
+        checked
+            .map_err(|error| FORBIDDEN.because(format!("{error}; connect with a new certificate")))
+    }
+}
+
+pub(crate) async fn accept(listener: TcpListener, tls: Option<Tls>, handler: Arc<Handler>) {
+    let connections = Budget::new(CONNECTIONS_MAX, "too many connections are open");
+    // Dropping one of these senders closes a connection that has not been admitted yet.
+    let mut arrivals: VecDeque<oneshot::Sender<()>> = VecDeque::new();
+    loop {
+        let Ok((stream, _)) = listener.accept().await else {
+            tokio::time::sleep(PAUSE).await;
+            continue;
+        };
+        arrivals.retain(|arrival| !arrival.is_closed());
+        if arrivals.len() == ARRIVALS_MAX {
+            arrivals.pop_front();
+        }
+        let (arrival, evicted) = oneshot::channel();
+        arrivals.push_back(arrival);
+        let admission = admit(stream, tls.clone(), Arc::clone(&connections));
+        let handler = Arc::clone(&handler);
+        tokio::spawn(async move {
+            let admission = admission.or(async { evicted.await.ok().and(None) });
+            if let Ok(Some((socket, caller, share))) =
+                tokio::time::timeout(ARRIVAL_TIME, admission).await
+            {
+                serve(socket, caller, handler).await;
+                drop(share);
+            }
+        });
+        // Without TLS the task admits the connection at once, before a later one can replace it.
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Completes the handshake and takes a share of the connections. If there is none, it answers one
+/// request with the refusal.
+async fn admit(
+    stream: TcpStream,
+    tls: Option<Tls>,
+    connections: Arc<Budget>,
+) -> Option<(Box<dyn Socket>, Caller, Share)> {
+    stream.set_nodelay(true).ok()?;
+    // The kernel then closes a connection whose reply is not read, which frees the reply's memory.
+    (socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(IDLE_TIME))).ok()?;
+    let (socket, caller) = match tls {
+        None => (Box::new(stream) as Box<dyn Socket>, Caller(None)),
+        Some(tls) => secure(stream, &tls).await?,
+    };
+    let refusal = match connections.take(caller.holder().ok()?, 1) {
+        Ok(share) => return Some((socket, caller, share)),
+        Err(refusal) => refusal,
+    };
+    let refuse = |mut request: hyper::Request<Incoming>| {
+        let problem = refusal.kind.because(refusal.detail.clone());
+        async move {
+            discard(request.body_mut()).await;
+            Ok::<_, Infallible>(Response::from(problem))
+        }
+    };
+    let connection = http()
+        .keep_alive(false)
+        .serve_connection(TokioIo::new(socket), service_fn(refuse));
+    connection.await.ok().and(None)
+}
+
+async fn secure(stream: TcpStream, tls: &Tls) -> Option<(Box<dyn Socket>, Caller)> {
+    let handshake = Handshake::accept(tls.credentials(), b"http/1.1").ok()?;
+    match TlsAcceptor::from(handshake.config())
+        .accept(stream)
+        .into_fallible()
+        .await
+    {
+        Ok(secured) => {
+            let peer = Arc::new(Mutex::new(handshake.succeed().ok()?));
+            Some((Box::new(secured), Caller(Some(peer))))
+        }
+        Err((_, mut stream)) => {
+            handshake.fail();
+            // Closing with unread data would reset the connection before the client reads the alert.
+            stream.shutdown().await.ok()?;
+            tokio::io::copy(&mut stream, &mut tokio::io::sink())
+                .await
+                .ok()
+                .and(None)
+        }
+    }
+}
+
+async fn serve(socket: Box<dyn Socket>, caller: Caller, handler: Arc<Handler>) {
+    let answer = move |request| {
+        let response = Arc::clone(&handler).answer(caller.clone(), request);
+        async { Ok::<_, Infallible>(response.await) }
+    };
+    // An error means that the client has gone or speaks no HTTP, and concerns nobody else.
+    let _ = http()
+        .serve_connection(TokioIo::new(socket), service_fn(answer))
+        .await;
+}
+
+fn http() -> http1::Builder {
+    let mut builder = http1::Builder::new();
+    builder
+        .timer(TokioTimer::new())
+        .header_read_timeout(IDLE_TIME);
+    // With vectored writes, a reply is not copied, and keeps its share until it has been sent.
+    builder.max_buf_size(HEAD_BYTES_MAX).writev(true);
+    builder
+}

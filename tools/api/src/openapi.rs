@@ -1,0 +1,251 @@
+//! Generates the OpenAPI 3.1 description from the tables of routes, records and problems.
+
+use serde_json::{Map, Value, json};
+use tables::numbers::EXACT_MAX;
+
+use crate::decode::AFTER;
+use crate::encode::ACCOUNT_CREATED;
+use crate::problem::{self, KINDS, TYPE_PREFIX};
+use crate::records::{ACCOUNT, CREDIT_LIMIT, Field, Kind, Record, TRANSFER};
+use crate::response::{EVENTS, JSON};
+use crate::routes::{Form, ROUTES, Route, Statuses};
+
+const INTRODUCTION: &str = "\
+A double-entry ledger. Numbers of more than 32 bits are decimal strings, and times are nanoseconds \
+since the Unix epoch. A write answers 200 with a status for each event, even if the ledger refuses \
+some of them. An event's id is its idempotency key: after the error `outcome-unknown` or a lost \
+connection, send the same request again. Every other error means that nothing has changed.";
+const UUID: &str = "[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}";
+
+/// The place at which a value occurs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Place {
+    Parameter,
+    Request,
+    Reply,
+}
+
+/// The named schemas that the description has used so far.
+#[derive(Default)]
+struct Schemas(Map<String, Value>);
+
+pub(crate) fn description() -> Value {
+    let (mut schemas, mut paths) = (Schemas::default(), json!({}));
+    for route in ROUTES {
+        paths[route.path][route.method().to_lowercase()] = schemas.operation(route);
+    }
+    json!({
+        "openapi": "3.1.0",
+        "info": { "title": "Quorate", "version": "1", "description": INTRODUCTION },
+        "paths": paths,
+        "components": { "schemas": schemas.0 },
+    })
+}
+
+/// Returns a regular expression for the decimal numbers up to `most`.
+fn decimal(most: u128) -> String {
+    let digits = most.to_string();
+    let mut choices = vec![format!("[0-9]{{1,{}}}", digits.len() - 1)];
+    for (at, digit) in digits.bytes().enumerate().filter(|(_, one)| *one > b'0') {
+        let (same, lower, rest) = (&digits[..at], char::from(digit - 1), digits.len() - at - 1);
+        choices.push(format!("{same}[0-{lower}][0-9]{{{rest}}}"));
+    }
+    choices.push(digits);
+    choices.join("|")
+}
+
+fn object(properties: Value, required: &[&str]) -> Value {
+    json!({ "type": "object", "properties": properties, "required": required })
+}
+
+fn digits(description: &str) -> Value {
+    json!({ "type": "string", "pattern": "^[0-9]+$", "description": description })
+}
+
+impl Schemas {
+    /// Records a schema under a name, and returns a reference to it.
+    fn named(&mut self, name: &str, schema: Value) -> Value {
+        self.0.insert(name.to_owned(), schema);
+        json!({ "$ref": format!("#/components/schemas/{name}") })
+    }
+
+    fn operation(&mut self, route: &Route) -> Value {
+        let records = route.parameters().into_iter().chain([route.options()]);
+        let fields = records.flat_map(|record| record.fields);
+        let mut parameters = Vec::from_iter(fields.map(|field| {
+            let is_in_path = route.variable() == Some(field.name);
+            json!({
+                "name": field.name,
+                "in": if is_in_path { "path" } else { "query" },
+                "required": is_in_path,
+                "description": field.description,
+                "schema": self.value(field, Place::Parameter),
+            })
+        }));
+        let list = |items| json!({ "type": "array", "items": items });
+        let reply = match &route.form {
+            Form::Write(_, statuses) => list(self.result(statuses)),
+            Form::Lookup(_, row) | Form::Query(_, row) => list(self.record(row, Place::Reply)),
+            Form::Get(_, row) | Form::Group(row) => self.record(row, Place::Reply),
+            Form::Changes => self.page_of_changes(),
+        };
+        let mut responses = self.problems(route);
+        responses["200"] =
+            json!({ "description": "Done.", "content": { JSON: { "schema": reply } } });
+        if matches!(route.form, Form::Changes) {
+            let description = "The cursor after which to continue. Without it, the stream begins \
+                with the first change. The header `Last-Event-ID` overrides it.";
+            let schema = json!({ "type": "string" });
+            parameters.push(
+                json!({ "name": AFTER, "in": "query", "description": description, "schema": schema }),
+            );
+            responses["200"]["content"][EVENTS] = json!({ "schema": schema });
+        }
+        let mut operation = json!({
+            "operationId": route.name,
+            "summary": route.summary,
+            "tags": ["ledger"],
+            "parameters": parameters,
+            "responses": responses,
+        });
+        if let Form::Write(element, _) | Form::Lookup(element, _) = route.form {
+            let mut schema = list(self.record(element, Place::Request));
+            // A longer list is too large and not malformed, so the limit is no part of the schema.
+            let most = route.elements_max();
+            schema["description"] = format!("A list of more than {most} elements gets 413.").into();
+            operation["requestBody"] =
+                json!({ "required": true, "content": { JSON: { "schema": schema } } });
+        }
+        operation
+    }
+
+    fn value(&mut self, field: &Field, place: Place) -> Value {
+        let (low, high) = field.bounds();
+        let default = field.default.filter(|_| place == Place::Parameter);
+        match field.kind {
+            Kind::Flags(names) => {
+                let is_of_accounts = names.contains(&"history");
+                let name = if is_of_accounts {
+                    "AccountFlag"
+                } else {
+                    "TransferFlag"
+                };
+                let flag = self.named(name, json!({ "type": "string", "enum": names }));
+                json!({ "type": "array", "items": flag })
+            }
+            Kind::Switch(_) => match default {
+                Some(bit) => json!({ "type": "boolean", "default": bit != 0 }),
+                None => json!({ "type": "boolean" }),
+            },
+            _ if !field.is_wide() => {
+                let (low, high) = (low as u64, high as u64);
+                let mut schema = json!({ "type": "integer", "minimum": low, "maximum": high });
+                if let Some(usual) =
+                    default.filter(|one| (low.max(1)..=high).contains(&(*one).into()))
+                {
+                    schema["default"] = usual.into();
+                }
+                schema
+            }
+            _ if place == Place::Reply => digits(field.description),
+            kind => {
+                let (name, other) = match (kind, field.bytes) {
+                    (Kind::Amount, _) => ("Amount", "|max".to_owned()),
+                    (_, 16) => ("Number128", format!("|{UUID}")),
+                    _ => ("Number64", String::new()),
+                };
+                let pattern = format!("^({}{other})$", decimal(high));
+                let text = self.named(name, json!({ "type": "string", "pattern": pattern }));
+                let exact = json!({ "type": "integer", "minimum": 0, "maximum": EXACT_MAX });
+                match place {
+                    Place::Request => json!({ "anyOf": [text, exact] }),
+                    _ => text,
+                }
+            }
+        }
+    }
+
+    fn record(&mut self, record: &Record, place: Place) -> Value {
+        if let Some(field) = record.bare() {
+            return self.value(field, place);
+        }
+        let (mut properties, mut required) = (json!({}), Vec::new());
+        for field in record.fields {
+            properties[field.name] = self.value(field, place);
+            properties[field.name]["description"] = field.description.into();
+            required
+                .extend((place == Place::Reply || field.default.is_none()).then_some(field.name));
+        }
+        let mut schema = object(properties, &required);
+        if place == Place::Request {
+            schema["additionalProperties"] = false.into();
+        }
+        self.named(record.name, schema)
+    }
+
+    fn result(&mut self, statuses: &Statuses) -> Value {
+        let status = json!({ "type": "string", "enum": (statuses.all)() });
+        let properties = json!({
+            "id": digits("The id of the event."),
+            "status": self.named(&statuses.name.replace("Result", "Status"), status),
+            "timestamp": digits("The event's time if it was created or exists, else that of the refusal."),
+        });
+        self.named(
+            statuses.name,
+            object(properties, &["id", "status", "timestamp"]),
+        )
+    }
+
+    fn page_of_changes(&mut self) -> Value {
+        let types = [&[ACCOUNT_CREATED][..], &tables::changes::TYPES].concat();
+        let account = self.record(&ACCOUNT, Place::Reply);
+        let properties = json!({
+            "type": self.named("ChangeType", json!({ "type": "string", "enum": types })),
+            "group": { "type": "integer", "description": "The group in which it happened." },
+            "timestamp": digits("The time of the change. The type `id_failed` has none."),
+            "account": account,
+            "transfer": self.record(&TRANSFER, Place::Reply),
+            "debit_account": account,
+            "credit_account": account,
+            "credit_limit": self.record(&CREDIT_LIMIT, Place::Reply),
+            "id": digits("The id that a refused transfer has used up."),
+        });
+        let change = self.named("Change", object(properties, &["type", "group"]));
+        let properties = json!({
+            "changes": { "type": "array", "items": change },
+            "cursor": { "type": "string", "description": "The value of `after` for the next page." },
+        });
+        self.named("Changes", object(properties, &["changes", "cursor"]))
+    }
+
+    /// Returns the responses for the errors that a route can have.
+    fn problems(&mut self, route: &Route) -> Value {
+        let properties = json!({
+            "type": { "type": "string", "format": "uri-reference" },
+            "title": { "type": "string" },
+            "status": { "type": "integer" },
+            "detail": { "type": "string", "description": "The cause and the fix." },
+        });
+        let schema = object(properties, &["type", "title", "status", "detail"]);
+        let content = json!({ problem::MEDIA_TYPE: { "schema": self.named("Problem", schema) } });
+        let is_possible = |kind: &&problem::Kind| match **kind {
+            problem::WRONG_METHOD => false,
+            problem::NOT_FOUND => route.variable().is_some(),
+            problem::BODY_LATE | problem::TOO_LARGE | problem::NOT_JSON => route.method() == "POST",
+            problem::UNKNOWN_CURSOR => matches!(route.form, Form::Changes),
+            problem::IMPOSSIBLE | problem::OUTCOME_UNKNOWN => route.writes(),
+            _ => true,
+        };
+        let response = |kind: &problem::Kind| {
+            let description = format!("{} The type is `{TYPE_PREFIX}{}`.", kind.title, kind.name);
+            let response = json!({ "description": description, "content": content });
+            (kind.status.as_str().to_owned(), response)
+        };
+        KINDS.iter().filter(is_possible).map(response).collect()
+    }
+}
+
+#[test]
+fn the_pattern_of_a_number_ends_at_its_highest_value() {
+    assert_eq!(decimal(205), "[0-9]{1,2}|[0-1][0-9]{2}|20[0-4][0-9]{0}|205");
+}

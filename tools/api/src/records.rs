@@ -1,0 +1,359 @@
+//! The table of the records that the API reads and writes, with the name and the place of each field.
+//!
+//! The parser, the writer and the OpenAPI description all work from this table, so they agree.
+
+use std::mem::offset_of;
+
+use ledger::account::{Account, AccountBalance};
+use ledger::audit::Audit;
+use ledger::capacity::Capacity;
+use ledger::credit_limit::{CreditLimit, CreditLimitFilter};
+use ledger::filter::{AccountFilter, QueryFilter, TransferFilter};
+use ledger::period::{AccountSums, BalanceAt, Moment, SumsFilter};
+use ledger::transfer::Transfer;
+use tables::fields::Event;
+use zerocopy::little_endian::{U32, U128};
+use zerocopy::{FromBytes, Immutable, KnownLayout, Unaligned};
+
+use crate::limits::ROWS_MAX;
+
+/// The way in which a field's value is written.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Kind {
+    /// Any number that fits. It is a string if the field has more than 32 bits.
+    Number,
+    /// A number of 128 bits, which a request may also give as `max`.
+    Amount,
+    /// A number from the first to the second value.
+    Between(u32, u32),
+    /// A list of names, with one name for each bit.
+    Flags(&'static [&'static str]),
+    /// `true` or `false`, for this bit.
+    Switch(u32),
+}
+
+/// One field of a record, which is an unsigned little-endian number.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Field {
+    pub(crate) name: &'static str,
+    pub(crate) description: &'static str,
+    pub(crate) kind: Kind,
+    /// The value if a request leaves the field out, or `None` if it is required.
+    pub(crate) default: Option<u32>,
+    offset: usize,
+    pub(crate) bytes: usize,
+}
+
+impl Field {
+    const fn required(mut self) -> Self {
+        self.default = None;
+        self
+    }
+
+    const fn or(mut self, default: u32) -> Self {
+        self.default = Some(default);
+        self
+    }
+
+    const fn being(mut self, kind: Kind) -> Self {
+        self.kind = kind;
+        self
+    }
+
+    const fn named(mut self, name: &'static str) -> Self {
+        self.name = name;
+        self
+    }
+
+    /// Returns true if the value can have more bits than a double.
+    pub(crate) const fn is_wide(&self) -> bool {
+        self.bytes > 4
+    }
+
+    /// Returns the lowest and the highest value.
+    pub(crate) const fn bounds(&self) -> (u128, u128) {
+        match self.kind {
+            Kind::Between(low, high) => (low as u128, high as u128),
+            _ => (0, u128::MAX >> (128 - 8 * self.bytes)),
+        }
+    }
+
+    pub(crate) fn get(&self, record: &[u8]) -> u128 {
+        let mut bytes = [0; 16];
+        bytes[..self.bytes].copy_from_slice(&record[self.offset..][..self.bytes]);
+        u128::from_le_bytes(bytes)
+    }
+
+    /// Adds the bits of a value to the field, which several switches may share.
+    pub(crate) fn set(&self, record: &mut [u8], value: u128) {
+        let bytes = (self.get(record) | value).to_le_bytes();
+        record[self.offset..][..self.bytes].copy_from_slice(&bytes[..self.bytes]);
+    }
+}
+
+/// A record of fixed size.
+#[derive(Debug)]
+pub(crate) struct Record {
+    /// The name of its schema in the description.
+    pub(crate) name: &'static str,
+    pub(crate) bytes: usize,
+    pub(crate) fields: &'static [Field],
+}
+
+impl Record {
+    /// Returns the only field of a record that JSON has as a bare value.
+    pub(crate) const fn bare(&self) -> Option<&'static Field> {
+        match self.fields {
+            [only] => Some(only),
+            _ => None,
+        }
+    }
+}
+
+const fn size_of_field<R, F>(_: fn(&R) -> &F) -> usize {
+    size_of::<F>()
+}
+
+/// Defines a record. Each line has the path of a field, its description, and the calls that make it
+/// differ from an optional number of that name.
+macro_rules! record {
+    ($record:ident $name:literal $type:ty {
+        $($($path:ident).+ $description:literal $(.$change:ident($($value:expr)?))*;)*
+    }) => {
+        pub(crate) const $record: Record = Record {
+            name: $name,
+            bytes: size_of::<$type>(),
+            fields: &[$(Field {
+                name: *[$(stringify!($path)),+].last().expect("a path has a name"),
+                description: $description,
+                kind: Kind::Number,
+                default: Some(0),
+                offset: offset_of!($type, $($path).+),
+                bytes: size_of_field(|record: &$type| &record.$($path).+),
+            }$(.$change($($value)?))*),*],
+        };
+    };
+}
+
+const LIMIT: Kind = Kind::Between(1, ROWS_MAX as u32);
+const LIMIT_DEFAULT: u32 = 100;
+
+record!(ACCOUNT "Account" Account {
+    id "The account's id, which the client chooses." .required();
+    ledger "The ledger, for example a currency. Transfers stay within one ledger." .required();
+    code "The kind of account, in the application's own numbers. It must not be 0." .required();
+    flags "The rules of the account." .being(Kind::Flags(Account::FLAGS));
+    user_data_128 "A value for the application's own use.";
+    user_data_64 "A value for the application's own use.";
+    user_data_32 "A value for the application's own use.";
+    timestamp "The time of creation. A request gives it only with the flag `imported`.";
+    debits_pending "The sum of the open pending transfers that debit the account.";
+    debits_posted "The sum of the posted transfers that debit the account.";
+    credits_pending "The sum of the open pending transfers that credit the account.";
+    credits_posted "The sum of the posted transfers that credit the account.";
+});
+pub(crate) const NEW_ACCOUNT: Record = Record {
+    name: "NewAccount",
+    fields: ACCOUNT.fields.split_at(ACCOUNT.fields.len() - 4).0,
+    ..ACCOUNT
+};
+
+record!(TRANSFER "Transfer" Transfer {
+    id "The transfer's id, which the client chooses. It is the idempotency key." .required();
+    debit_account_id "The account that is debited. A post or a void may leave it out.";
+    credit_account_id "The account that is credited. A post or a void may leave it out.";
+    amount "The amount in the ledger's smallest unit. A post of `max` posts all, and a void gives 0."
+        .being(Kind::Amount) .required();
+    ledger "The ledger of both accounts. A post or a void may leave it out.";
+    code "The reason for the transfer, in the application's own numbers. A post or a void may leave it out.";
+    flags "The kind of transfer." .being(Kind::Flags(Transfer::FLAGS));
+    pending_id "The pending transfer that a post or a void resolves.";
+    timeout "The seconds after which a pending transfer expires, or 0 for never.";
+    user_data_128 "A value for the application's own use.";
+    user_data_64 "A value for the application's own use.";
+    user_data_32 "A value for the application's own use.";
+    timestamp "The time of creation. A request gives it only with the flag `imported`.";
+});
+pub(crate) const NEW_TRANSFER: Record = Record {
+    name: "NewTransfer",
+    ..TRANSFER
+};
+
+record!(CREDIT_LIMIT "CreditLimit" CreditLimit {
+    id "The idempotency key of this change. It must differ from the ids of all transfers." .required();
+    account_id "The account, which must have a flag that limits its balance." .required();
+    ledger "The account's ledger." .required();
+    amount "The amount by which the account may be overdrawn." .being(Kind::Amount) .required();
+    timestamp "The time of the change.";
+});
+pub(crate) const NEW_CREDIT_LIMIT: Record = Record {
+    name: "NewCreditLimit",
+    fields: CREDIT_LIMIT
+        .fields
+        .split_at(CREDIT_LIMIT.fields.len() - 1)
+        .0,
+    ..CREDIT_LIMIT
+};
+
+record!(BALANCE "Balance" AccountBalance {
+    timestamp "The time of the transfer that led to these balances.";
+    debits_pending "The pending debits after the transfer.";
+    debits_posted "The posted debits after the transfer.";
+    credits_pending "The pending credits after the transfer.";
+    credits_posted "The posted credits after the transfer.";
+});
+
+record!(MOMENT "Moment" Moment {
+    account_id "The account." .required();
+    timestamp "The time, or 0 for the present.";
+});
+
+record!(BALANCE_AT "BalanceAt" BalanceAt {
+    account_id "The account.";
+    timestamp "The time that the request has named.";
+    changed "The time of the last change before, or of the account's creation.";
+    debits_pending "The pending debits at that time.";
+    debits_posted "The posted debits at that time.";
+    credits_pending "The pending credits at that time.";
+    credits_posted "The posted credits at that time.";
+});
+
+record!(SUMS "Sums" AccountSums {
+    timestamp_first "The time of the period's first transfer.";
+    timestamp_last "The time of the period's last transfer.";
+    debits_count "The number of posted debits.";
+    debits_posted "The sum of posted debits.";
+    credits_count "The number of posted credits.";
+    credits_posted "The sum of posted credits.";
+    debits_reserved_count "The number of pending debits that were created.";
+    debits_reserved "The sum of pending debits that were created.";
+    credits_reserved_count "The number of pending credits that were created.";
+    credits_reserved "The sum of pending credits that were created.";
+    next "If it is not 0, the reply is incomplete. Ask again with this as `timestamp_min`.";
+});
+
+record!(AUDIT_REPORT "Audit" Audit {
+    conservation_holds "True if debits equal credits in every ledger." .being(Kind::Switch(1));
+    accounts "The number of accounts.";
+    transfers "The number of transfers.";
+    pendings_open "The number of open pending transfers.";
+    ids_spent "The number of ids that are used up without being transfers.";
+    timestamp "The last timestamp that the group has given out.";
+    debits_pending "The pending debits of all ledgers, modulo 2^128.";
+    debits_posted "The posted debits of all ledgers, modulo 2^128.";
+    credits_pending "The pending credits of all ledgers, modulo 2^128.";
+    credits_posted "The posted credits of all ledgers, modulo 2^128.";
+    digest "The hash of the group's state.";
+});
+
+record!(LIMITS "Limits" Capacity {
+    used.accounts "The number of accounts.";
+    most.accounts "The limit on accounts." .named("accounts_max");
+    used.transfers "The number of transfers and spent ids.";
+    most.transfers "The limit on transfers and spent ids." .named("transfers_max");
+    used.pendings "The number of open pending transfers.";
+    most.pendings "The limit on open pending transfers." .named("pendings_max");
+});
+
+record!(ACCOUNT_FILTER "AccountFilter" AccountFilter {
+    account_id "The account." .required();
+    flags "Include the transfers that debit the account."
+        .named("debits") .being(Kind::Switch(AccountFilter::DEBITS)) .or(AccountFilter::DEBITS);
+    flags "Include the transfers that credit the account."
+        .named("credits") .being(Kind::Switch(AccountFilter::CREDITS)) .or(AccountFilter::CREDITS);
+    code "Select only this code.";
+    user_data_128 "Select only this value.";
+    user_data_64 "Select only this value.";
+    user_data_32 "Select only this value.";
+    timestamp_min "The earliest time to include.";
+    timestamp_max "The latest time to include.";
+    limit "The most results." .being(LIMIT) .or(LIMIT_DEFAULT);
+    flags "Return the newest first." .named("reversed") .being(Kind::Switch(AccountFilter::REVERSED));
+});
+
+record!(TRANSFER_FILTER "TransferFilter" TransferFilter {
+    query.ledger "Select only this ledger.";
+    query.code "Select only this code.";
+    query.user_data_128 "Select only this value.";
+    query.user_data_64 "Select only this value.";
+    query.user_data_32 "Select only this value.";
+    query.timestamp_min "The earliest time to include.";
+    query.timestamp_max "The latest time to include.";
+    query.limit "The most results." .being(LIMIT) .or(LIMIT_DEFAULT);
+    query.flags "Return the newest first." .named("reversed") .being(Kind::Switch(QueryFilter::REVERSED));
+    amount_min "The smallest amount to include.";
+    amount_max "The largest amount to include.";
+});
+const _: () = assert!(offset_of!(TransferFilter, query) == 0);
+pub(crate) const QUERY_FILTER: Record = Record {
+    name: "QueryFilter",
+    bytes: size_of::<QueryFilter>(),
+    fields: (TRANSFER_FILTER.fields)
+        .split_at(TRANSFER_FILTER.fields.len() - 2)
+        .0,
+};
+
+record!(SUMS_FILTER "SumsFilter" SumsFilter {
+    account_id "The account." .required();
+    interval "The length of a period in nanoseconds. Without it, all transfers are one period.";
+    code "Count only the transfers with this code.";
+    timestamp_min "The earliest time to include.";
+    timestamp_max "The latest time to include.";
+    limit "The most periods." .being(LIMIT) .or(LIMIT_DEFAULT);
+});
+
+record!(CREDIT_LIMIT_FILTER "CreditLimitFilter" CreditLimitFilter {
+    account_id "The account." .required();
+    timestamp_max "The latest time to include.";
+    limit "The most results." .being(LIMIT) .or(LIMIT_DEFAULT);
+});
+
+#[repr(C)]
+struct Id {
+    id: U128,
+}
+
+record!(ID "Id" Id {
+    id "The id." .required();
+});
+
+/// The parameters of a request that are no part of the ledger's operation.
+#[derive(Clone, Copy, Debug, FromBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct Options {
+    pub(crate) timeout_ms: U32,
+    pub(crate) max_staleness_ms: U32,
+    pub(crate) copies: U32,
+    pub(crate) copy_on: U32,
+    pub(crate) group: U32,
+    pub(crate) limit: U32,
+    pub(crate) wait_ms: U32,
+}
+
+/// The value of `max_staleness_ms` for a read that goes to the leaders.
+pub(crate) const FROM_LEADERS: u32 = u32::MAX;
+const TIMEOUT: Kind = Kind::Between(1_000, 60_000);
+pub(crate) const TIMEOUT_MS_DEFAULT: u32 = 15_000;
+
+record!(READ_OPTIONS "ReadOptions" Options {
+    max_staleness_ms "Let the nearest node answer. It may miss the writes of this many milliseconds."
+        .being(Kind::Between(0, 3_600_000)) .or(FROM_LEADERS);
+    timeout_ms "The time after which the request fails." .being(TIMEOUT) .or(TIMEOUT_MS_DEFAULT);
+});
+
+record!(WRITE_OPTIONS "WriteOptions" Options {
+    copies "Answer only when this many nodes have stored the write." .being(Kind::Between(1, 255));
+    copy_on "Answer only when the node with this id has stored the write too."
+        .being(Kind::Between(1, u32::MAX));
+    timeout_ms "The time after which the answer is `outcome-unknown`." .being(TIMEOUT) .or(TIMEOUT_MS_DEFAULT);
+});
+
+record!(GROUP_OPTIONS "GroupOptions" Options {
+    group "The number of the group, from 0." .required();
+    timeout_ms "The time after which the request fails." .being(TIMEOUT) .or(TIMEOUT_MS_DEFAULT);
+});
+
+record!(CHANGES_OPTIONS "ChangesOptions" Options {
+    limit "The most changes in a page." .being(Kind::Between(1, 2_000)) .or(LIMIT_DEFAULT);
+    wait_ms "If there is no change yet, wait this long for one." .being(Kind::Between(0, 60_000));
+});

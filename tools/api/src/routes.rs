@@ -1,0 +1,185 @@
+//! The table of the API's paths, with the ledger's operation behind each.
+
+use ledger::instruction::operation::*;
+use ledger::limits::MOMENTS_MAX;
+use ledger::operations::Operation;
+use ledger::status::{CreateAccountStatus, CreateTransferStatus, CreditLimitStatus};
+
+use crate::limits::ROWS_MAX;
+use crate::records::*;
+
+/// The statuses with which the ledger answers one kind of event.
+#[derive(Debug)]
+pub(crate) struct Statuses {
+    /// The name of the schema of a result.
+    pub(crate) name: &'static str,
+    pub(crate) all: fn() -> Vec<&'static str>,
+    pub(crate) name_of: fn(u32) -> Option<&'static str>,
+}
+
+macro_rules! statuses {
+    ($name:literal $status:ty) => {
+        Statuses {
+            name: $name,
+            all: || <$status>::ALL.iter().map(|status| status.name()).collect(),
+            name_of: |number| <$status>::from_number(number).map(<$status>::name),
+        }
+    };
+}
+
+/// The form of a request and of its reply.
+#[derive(Debug)]
+pub(crate) enum Form {
+    /// The body lists events, and the reply has a status for each.
+    Write(&'static Record, Statuses),
+    /// The body lists keys, and the reply lists the rows that exist.
+    Lookup(&'static Record, &'static Record),
+    /// The path and the query give one key, and the reply is its row.
+    Get(&'static Record, &'static Record),
+    /// The path and the query give a filter, and the reply lists the rows that match.
+    Query(&'static Record, &'static Record),
+    /// The path names a group, and the reply is one record about it.
+    Group(&'static Record),
+    Changes,
+}
+
+/// One method on one path.
+#[derive(Debug)]
+pub(crate) struct Route {
+    /// The name of the function in a generated client.
+    pub(crate) name: &'static str,
+    /// The path, in which a field's name in braces stands for its value.
+    pub(crate) path: &'static str,
+    pub(crate) operation: u8,
+    pub(crate) form: Form,
+    pub(crate) summary: &'static str,
+}
+
+macro_rules! routes {
+    ($($name:ident $path:literal $operation:ident $form:expr, $summary:literal;)*) => {
+        &[$(Route {
+            name: stringify!($name),
+            path: $path,
+            operation: $operation,
+            form: $form,
+            summary: $summary,
+        }),*]
+    };
+}
+
+pub(crate) const ROUTES: &[Route] = routes! {
+    create_accounts "/v1/accounts" CREATE_ACCOUNTS
+        Form::Write(&NEW_ACCOUNT, statuses!("AccountResult" CreateAccountStatus)),
+        "Creates accounts.";
+    create_transfers "/v1/transfers" CREATE_TRANSFERS
+        Form::Write(&NEW_TRANSFER, statuses!("TransferResult" CreateTransferStatus)),
+        "Makes, posts and voids transfers, alone or in linked chains.";
+    set_credit_limits "/v1/credit-limits" SET_CREDIT_LIMITS
+        Form::Write(&NEW_CREDIT_LIMIT, statuses!("CreditLimitResult" CreditLimitStatus)),
+        "Sets the amounts by which accounts may be overdrawn.";
+    get_account "/v1/accounts/{id}" LOOKUP_ACCOUNTS Form::Get(&ID, &ACCOUNT),
+        "Returns an account with its balances.";
+    get_transfer "/v1/transfers/{id}" LOOKUP_TRANSFERS Form::Get(&ID, &TRANSFER),
+        "Returns a transfer.";
+    get_balance "/v1/accounts/{account_id}/balance" GET_BALANCES_AT Form::Get(&MOMENT, &BALANCE_AT),
+        "Returns the balances that an account had at a time.";
+    lookup_accounts "/v1/lookup/accounts" LOOKUP_ACCOUNTS Form::Lookup(&ID, &ACCOUNT),
+        "Returns the accounts with these ids, and leaves out those that do not exist.";
+    lookup_transfers "/v1/lookup/transfers" LOOKUP_TRANSFERS Form::Lookup(&ID, &TRANSFER),
+        "Returns the transfers with these ids, and leaves out those that do not exist.";
+    lookup_balances "/v1/lookup/balances" GET_BALANCES_AT Form::Lookup(&MOMENT, &BALANCE_AT),
+        "Returns the balances of accounts at given times, and leaves out accounts that did not exist then.";
+    list_accounts "/v1/accounts" QUERY_ACCOUNTS Form::Query(&QUERY_FILTER, &ACCOUNT),
+        "Lists the accounts that match a filter, in order of time.";
+    list_transfers "/v1/transfers" FIND_TRANSFERS Form::Query(&TRANSFER_FILTER, &TRANSFER),
+        "Lists the transfers that match a filter, in order of time.";
+    list_account_transfers "/v1/accounts/{account_id}/transfers" GET_ACCOUNT_TRANSFERS
+        Form::Query(&ACCOUNT_FILTER, &TRANSFER),
+        "Lists the transfers of an account, in order of time.";
+    list_account_balances "/v1/accounts/{account_id}/balances" GET_ACCOUNT_BALANCES
+        Form::Query(&ACCOUNT_FILTER, &BALANCE),
+        "Lists the balances after each transfer of an account that has the flag `history`.";
+    list_account_sums "/v1/accounts/{account_id}/sums" GET_ACCOUNT_SUMS Form::Query(&SUMS_FILTER, &SUMS),
+        "Lists the sums of an account's transfers by period.";
+    list_credit_limits "/v1/accounts/{account_id}/credit-limits" GET_CREDIT_LIMITS
+        Form::Query(&CREDIT_LIMIT_FILTER, &CREDIT_LIMIT),
+        "Lists the changes of an account's credit limit. The first is the limit in force.";
+    list_changes "/v1/changes" GET_CHANGES Form::Changes,
+        "Returns the changes of all groups after a cursor, as a page or as an endless stream of events.";
+    audit_group "/v1/groups/{group}/audit" AUDIT Form::Group(&AUDIT_REPORT),
+        "Checks that the books of a group add up.";
+    get_group_limits "/v1/groups/{group}/limits" GET_LIMITS Form::Group(&LIMITS),
+        "Returns the usage and the limits of a group's tables.";
+};
+
+impl Route {
+    pub(crate) const fn method(&self) -> &'static str {
+        match self.form {
+            Form::Write(..) | Form::Lookup(..) => "POST",
+            _ => "GET",
+        }
+    }
+
+    /// Returns the record of the parameters that are no part of the operation.
+    pub(crate) const fn options(&self) -> &'static Record {
+        match self.form {
+            Form::Write(..) => &WRITE_OPTIONS,
+            Form::Lookup(..) | Form::Get(..) | Form::Query(..) => &READ_OPTIONS,
+            Form::Group(_) => &GROUP_OPTIONS,
+            Form::Changes => &CHANGES_OPTIONS,
+        }
+    }
+
+    /// Returns the record that the path and the query fill for the operation.
+    pub(crate) const fn parameters(&self) -> Option<&'static Record> {
+        match self.form {
+            Form::Get(key, _) | Form::Query(key, _) => Some(key),
+            _ => None,
+        }
+    }
+
+    /// Returns the most elements that the body may list.
+    pub(crate) const fn elements_max(&self) -> usize {
+        match self.operation {
+            GET_BALANCES_AT => MOMENTS_MAX,
+            _ => ROWS_MAX,
+        }
+    }
+
+    pub(crate) fn writes(&self) -> bool {
+        Operation::find(self.operation).is_some_and(|row| row.writes)
+    }
+
+    /// Returns the name of the field that the path contains.
+    pub(crate) fn variable(&self) -> Option<&'static str> {
+        Some(self.path.split_once('{')?.1.split_once('}')?.0)
+    }
+
+    /// Returns the text at the place of the variable if `path` is the route's. Without a variable,
+    /// that text is empty.
+    pub(crate) fn matches<'a>(&self, path: &'a str) -> Option<&'a str> {
+        let Some((before, rest)) = self.path.split_once('{') else {
+            return (path == self.path).then_some("");
+        };
+        let value = path
+            .strip_prefix(before)?
+            .strip_suffix(rest.split_once('}')?.1)?;
+        (!value.is_empty() && !value.contains('/')).then_some(value)
+    }
+}
+
+#[test]
+fn every_call_of_the_ledger_has_a_route() {
+    for row in ledger::operations::OPERATIONS
+        .iter()
+        .filter(|row| row.has_calls)
+    {
+        // `find_transfers` is `query_transfers` with two more conditions.
+        let number = match row.number {
+            QUERY_TRANSFERS => FIND_TRANSFERS,
+            number => number,
+        };
+        let is_served = ROUTES.iter().any(|route| route.operation == number);
+        assert!(is_served, "operation {number}");
+    }
+}

@@ -1,0 +1,105 @@
+//! Exports a group's accounts, with the balances that they had at one time.
+
+use engine::GroupId;
+use engine::changes::Source;
+use ledger::account::Account;
+use ledger::filter::QueryFilter;
+use ledger::instruction::operation::{GET_BALANCES_AT, QUERY_ACCOUNTS};
+use ledger::limits::{MOMENTS_MAX, RESULTS_MAX};
+use ledger::period::{BalanceAt, Moment};
+use zerocopy::{FromZeros, IntoBytes};
+
+use crate::columns::{Column, Kind};
+use crate::error::ExportError;
+use crate::folder::{self, Folder};
+
+/// The key in the footer whose value changes whenever the file would.
+const VERSION: &str = "quorate.version";
+
+/// An account, its balances, and the time of these.
+struct Row(Account, BalanceAt, u64);
+
+const COLUMNS: &[Column<Row>] = &[
+    ("id", Kind::Id, |row| row.0.id.get()),
+    ("timestamp", Kind::Time, |row| row.0.timestamp.get().into()),
+    ("ledger", Kind::Long, |row| row.0.ledger.get().into()),
+    ("code", Kind::Short, |row| row.0.code.get().into()),
+    ("flags", Kind::Short, |row| row.0.flags.get().into()),
+    ("user_data_128", Kind::Id, |row| row.0.user_data_128.get()),
+    ("user_data_64", Kind::Unsigned64, |row| {
+        row.0.user_data_64.get().into()
+    }),
+    ("user_data_32", Kind::Long, |row| {
+        row.0.user_data_32.get().into()
+    }),
+    ("debits_pending", Kind::Amount, |row| {
+        row.1.debits_pending.get()
+    }),
+    ("debits_posted", Kind::Amount, |row| {
+        row.1.debits_posted.get()
+    }),
+    ("credits_pending", Kind::Amount, |row| {
+        row.1.credits_pending.get()
+    }),
+    ("credits_posted", Kind::Amount, |row| {
+        row.1.credits_posted.get()
+    }),
+    ("as_of", Kind::Time, |row| row.2.into()),
+];
+
+/// Writes the file again if it is out of date, and returns the number of its rows. An account that
+/// was created after `time` has no balances.
+pub(crate) fn update(
+    folder: &Folder,
+    source: &mut impl Source,
+    group: GroupId,
+    time: u64,
+    progress: &dyn Fn(u64),
+) -> Result<u64, ExportError> {
+    let path = folder
+        .path
+        .join(format!("accounts/group={}/accounts.parquet", group.0));
+    let mut filter = QueryFilter::new_zeroed();
+    (filter.limit, filter.flags) = (1.into(), QueryFilter::REVERSED.into());
+    let newest: Vec<Account> = source.records(group, QUERY_ACCOUNTS, filter.as_bytes())?;
+    let Some(newest) = newest.first().map(|newest| newest.timestamp) else {
+        return Ok(0);
+    };
+    let version = format!("{time}-{newest}");
+    if folder::footer(&path)?.values.get(VERSION) == Some(&version) {
+        return Ok(0);
+    }
+    (filter.limit, filter.flags) = ((RESULTS_MAX as u32).into(), 0.into());
+    filter.timestamp_max = newest;
+    let (mut file, mut rows) = (folder.begin(COLUMNS)?, 0);
+    loop {
+        let page: Vec<Account> = source.records(group, QUERY_ACCOUNTS, filter.as_bytes())?;
+        let Some(last) = page.last() else { break };
+        for accounts in page.chunks(MOMENTS_MAX) {
+            let older = accounts.iter().filter(|account| account.timestamp <= time);
+            let moments = Vec::from_iter(older.map(|account| Moment {
+                account_id: account.id,
+                timestamp: time.into(),
+                reserved: 0.into(),
+            }));
+            let balances: Vec<BalanceAt> = match moments[..] {
+                [] => Vec::new(),
+                _ => source.records(group, GET_BALANCES_AT, moments.as_bytes())?,
+            };
+            let mut balances = balances.into_iter().peekable();
+            for account in accounts {
+                let own = balances.next_if(|balance| balance.account_id == account.id);
+                file.push(Row(
+                    *account,
+                    own.unwrap_or_else(BalanceAt::new_zeroed),
+                    time,
+                ))?;
+            }
+        }
+        filter.timestamp_min = last.timestamp + 1;
+        rows += page.len() as u64;
+        progress(page.len() as u64);
+    }
+    file.finish(&path, &[(VERSION, version)])?;
+    Ok(rows)
+}

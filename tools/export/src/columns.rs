@@ -1,0 +1,126 @@
+//! Converts the fields of records into Parquet columns.
+
+use std::fs::File;
+
+use bytes::Bytes;
+use parquet::data_type::{
+    ByteArrayType, DataType, FixedLenByteArray, FixedLenByteArrayType, Int32Type, Int64Type,
+};
+use parquet::errors::ParquetError;
+use parquet::file::writer::SerializedColumnWriter;
+use parquet::file::writer::SerializedRowGroupWriter;
+
+/// The first number that `DECIMAL(38,0)` cannot hold.
+const DECIMAL_END: u128 = 10_u128.pow(38);
+
+/// The way in which a field is stored.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Kind {
+    /// Sixteen bytes, big-endian, or null for 0.
+    Id,
+    /// A decimal, which is null if it has 39 digits. A second column then has its sixteen bytes.
+    Amount,
+    /// A number of up to 16 bits.
+    Short,
+    /// A number of up to 63 bits.
+    Long,
+    Unsigned64,
+    /// A timestamp in microseconds, with its exact nanoseconds in a second column.
+    Time,
+    /// The word with this index.
+    Word(&'static [&'static str]),
+}
+
+/// The name and the kind of a field, and the function that takes it from a row.
+pub(crate) type Column<R> = (&'static str, Kind, fn(&R) -> u128);
+
+/// Returns the schema in Parquet's text form.
+pub(crate) fn schema<R>(columns: &[Column<R>]) -> String {
+    let fields = columns.iter().map(|(name, kind, _)| match kind {
+        Kind::Id => format!("optional fixed_len_byte_array(16) {name};"),
+        Kind::Amount => format!(
+            "optional fixed_len_byte_array(16) {name} (DECIMAL(38,0));
+             optional fixed_len_byte_array(16) {name}_exact;"
+        ),
+        Kind::Short => format!("required int32 {name};"),
+        Kind::Long => format!("required int64 {name};"),
+        Kind::Unsigned64 => format!("required int64 {name} (INTEGER(64,false));"),
+        Kind::Time => {
+            format!("required int64 {name} (TIMESTAMP(MICROS,true)); required int64 {name}_ns;")
+        }
+        Kind::Word(_) => format!("required binary {name} (STRING);"),
+    });
+    format!("message row {{ {} }}", String::from_iter(fields))
+}
+
+/// Writes rows as all columns of a row group.
+pub(crate) fn write<R>(
+    group: &mut SerializedRowGroupWriter<'_, File>,
+    columns: &[Column<R>],
+    rows: &[R],
+) -> Result<(), ParquetError> {
+    for (_, kind, field) in columns {
+        let values = rows.iter().map(field);
+        match kind {
+            Kind::Id => wide(group, values, |value| value != 0)?,
+            Kind::Amount => {
+                wide(group, values.clone(), |value| value < DECIMAL_END)?;
+                wide(group, values, |value| value >= DECIMAL_END)?;
+            }
+            Kind::Short => put::<Int32Type>(group, values.map(|value| value as i32), None)?,
+            Kind::Long | Kind::Unsigned64 => {
+                put::<Int64Type>(group, values.map(|value| value as i64), None)?
+            }
+            Kind::Time => {
+                put::<Int64Type>(
+                    group,
+                    values.clone().map(|nanos| nanos as i64 / 1_000),
+                    None,
+                )?;
+                put::<Int64Type>(group, values.map(|nanos| nanos as i64), None)?;
+            }
+            Kind::Word(words) => {
+                let word = |at: u128| Bytes::from_static(words[at as usize].as_bytes()).into();
+                put::<ByteArrayType>(group, values.map(word), None)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Writes a column of sixteen bytes, with nulls for the values that `is_kept` refuses.
+fn wide(
+    group: &mut SerializedRowGroupWriter<'_, File>,
+    values: impl Iterator<Item = u128> + Clone,
+    is_kept: fn(u128) -> bool,
+) -> Result<(), ParquetError> {
+    let levels = Vec::from_iter(values.clone().map(|value| i16::from(is_kept(value))));
+    let kept = Vec::from_iter(
+        values
+            .filter(|value| is_kept(*value))
+            .map(u128::to_be_bytes),
+    );
+    let bytes = Bytes::from(kept.into_flattened());
+    let value = |at| {
+        FixedLenByteArray::from(parquet::data_type::ByteArray::from(
+            bytes.slice(at..at + 16),
+        ))
+    };
+    put::<FixedLenByteArrayType>(
+        group,
+        (0..bytes.len()).step_by(16).map(value),
+        Some(&levels),
+    )
+}
+
+fn put<T: DataType>(
+    group: &mut SerializedRowGroupWriter<'_, File>,
+    values: impl Iterator<Item = T::T>,
+    levels: Option<&[i16]>,
+) -> Result<(), ParquetError> {
+    let mut column: SerializedColumnWriter<'_> = group.next_column()?.expect("the schema has it");
+    column
+        .typed::<T>()
+        .write_batch(&Vec::from_iter(values), levels, None)?;
+    column.close()
+}

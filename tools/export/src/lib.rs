@@ -1,0 +1,69 @@
+//! Writes the accounts and transfers of a ledger as Parquet files.
+//!
+//! ```text
+//! accounts/group=0/accounts.parquet                              all accounts, with their balances
+//! transfers/group=0/day=2026-06-30/00000000000000000000.parquet  named after its first change
+//! ```
+//!
+//! - A file appears whole or not at all, and is durable before the next one is begun.
+//! - Each file's footer says where it ends. An export therefore continues after an interruption,
+//!   and notices if a restore has removed something that it has exported.
+//! - The balances are those after the group's last exported transfer, even while payments go on.
+
+mod accounts;
+mod columns;
+mod error;
+mod folder;
+mod transfers;
+
+use std::path::Path;
+
+use engine::GroupId;
+use engine::changes::Source;
+
+pub use crate::error::ExportError;
+use crate::folder::Folder;
+
+/// A folder of exported files, which no other export can use meanwhile.
+#[derive(Debug)]
+pub struct Export(Folder);
+
+/// The rows that an update has written.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Written {
+    /// The number of accounts, which is 0 if their file was up to date.
+    pub accounts: u64,
+    /// The number of transfers and expiries that the folder did not have before.
+    pub transfers: u64,
+}
+
+impl Export {
+    /// Opens a folder, which is created if it is missing.
+    ///
+    /// # Errors
+    /// Returns `File` or `InUse`.
+    pub fn open(dir: &Path) -> Result<Self, ExportError> {
+        Folder::open(dir).map(Self)
+    }
+
+    /// Brings the files of one group up to date. `progress` is called with each number of rows that
+    /// were read.
+    ///
+    /// # Errors
+    /// Fails if the source cannot be read or lacks what was exported before, or if a file cannot be
+    /// used. The folder is then intact, and a later call continues.
+    pub fn update(
+        &self,
+        source: &mut impl Source,
+        group: GroupId,
+        progress: &dyn Fn(u64),
+    ) -> Result<Written, ExportError> {
+        let (transfers, time) = transfers::update(&self.0, source, group, progress)?;
+        let accounts = accounts::update(&self.0, source, group, time, progress)?;
+        Ok(Written {
+            accounts,
+            transfers,
+        })
+    }
+}

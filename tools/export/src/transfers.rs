@@ -1,0 +1,187 @@
+//! Exports a group's transfers and expiries, in files of one day and at most a million rows.
+//!
+//! The newest file is written again with the new rows until it is full, so that an export which
+//! follows the ledger leaves no small files.
+
+use std::collections::VecDeque;
+use std::path::Path;
+
+use engine::GroupId;
+use engine::changes::{Cursor, Source};
+use jiff::Timestamp;
+use jiff::tz::Offset;
+use ledger::change::{Change, ChangeEvent, ChangeKind};
+use ledger::filter::QueryFilter;
+use ledger::instruction::operation::QUERY_TRANSFERS;
+use ledger::limits::CHANGES_MAX;
+use ledger::transfer::Transfer;
+use tables::changes::{TYPES, moves_money};
+use zerocopy::{FromZeros, IntoBytes};
+
+use crate::columns::{Column, Kind};
+use crate::error::ExportError;
+use crate::folder::{self, Folder, Footer};
+
+const FILE_ROWS_MAX: u64 = 1_000_000;
+const PAGE: usize = CHANGES_MAX - 1;
+const DAY_NS: u64 = 86_400_000_000_000;
+
+/// The keys in the footer: the cursors before the first row and of the last, and the last row's time.
+const AFTER: &str = "quorate.after";
+const LAST: &str = "quorate.last";
+const TIME: &str = "quorate.time";
+
+const COLUMNS: &[Column<ChangeEvent>] = &[
+    ("type", Kind::Word(&TYPES), |row| row.kind.into()),
+    ("timestamp", Kind::Time, |row| row.timestamp.get().into()),
+    ("id", Kind::Id, |row| row.transfer_id.get()),
+    ("debit_account_id", Kind::Id, |row| {
+        row.debit_account.id.get()
+    }),
+    ("credit_account_id", Kind::Id, |row| {
+        row.credit_account.id.get()
+    }),
+    ("amount", Kind::Amount, |row| row.transfer_amount.get()),
+    ("ledger", Kind::Long, |row| row.ledger.get().into()),
+    ("code", Kind::Short, |row| row.transfer_code.get().into()),
+    ("flags", Kind::Short, |row| row.transfer_flags.get().into()),
+    ("pending_id", Kind::Id, |row| row.transfer_pending_id.get()),
+    ("timeout", Kind::Long, |row| {
+        row.transfer_timeout.get().into()
+    }),
+    ("user_data_128", Kind::Id, |row| {
+        row.transfer_user_data_128.get()
+    }),
+    ("user_data_64", Kind::Unsigned64, |row| {
+        row.transfer_user_data_64.get().into()
+    }),
+    ("user_data_32", Kind::Long, |row| {
+        row.transfer_user_data_32.get().into()
+    }),
+];
+
+/// The end of a group's exported rows, which the newest file's footer gives.
+#[derive(Clone, Copy, Debug, Default)]
+struct End {
+    after: Option<Cursor>,
+    last: Option<Cursor>,
+    time: u64,
+    rows: u64,
+}
+
+impl End {
+    fn find(dir: &Path) -> Result<Self, ExportError> {
+        for day in folder::newest_first(dir, ("day=", ""))? {
+            if let Some(path) = folder::newest_first(&day, ("0", ".parquet"))?.first() {
+                let end = Self::of(&folder::footer(path)?);
+                return end.ok_or_else(|| ExportError::Foreign(path.clone()));
+            }
+        }
+        Ok(Self::default())
+    }
+
+    fn of(footer: &Footer) -> Option<Self> {
+        let after = footer.values.get(AFTER).map(|text| text.parse());
+        Some(Self {
+            after: after.transpose().ok()?,
+            last: Some(footer.values.get(LAST)?.parse().ok()?),
+            time: footer.values.get(TIME)?.parse().ok()?,
+            rows: footer.rows,
+        })
+    }
+
+    fn values(&self) -> Vec<(&'static str, String)> {
+        let cursors = [(AFTER, self.after), (LAST, self.last)].into_iter();
+        let cursors = cursors.filter_map(|(key, cursor)| Some((key, cursor?.to_string())));
+        cursors.chain([(TIME, self.time.to_string())]).collect()
+    }
+
+    /// Returns true if the newest file can take a row of this time.
+    const fn has_room(&self, time: u64) -> bool {
+        self.rows > 0 && self.rows < FILE_ROWS_MAX && self.time / DAY_NS == time / DAY_NS
+    }
+}
+
+/// A reader of the rows that a group had when the update began, and perhaps of a few more.
+struct Rows<'a, S> {
+    source: &'a mut S,
+    group: GroupId,
+    progress: &'a dyn Fn(u64),
+    /// The timestamp of the newest transfer when the update began.
+    newest: u64,
+    page: VecDeque<(Change, Cursor)>,
+    after: Option<Cursor>,
+    has_ended: bool,
+}
+
+impl<S: Source> Rows<'_, S> {
+    fn seek(&mut self, after: Option<Cursor>) {
+        (self.after, self.has_ended) = (after, false);
+        self.page.clear();
+    }
+
+    fn peek(&mut self) -> Result<Option<(Change, Cursor)>, ExportError> {
+        while self.page.is_empty() && !self.has_ended {
+            let page = self.source.changes_after(self.group, self.after, PAGE)?;
+            self.after = page.last().map(|(_, cursor)| *cursor).or(self.after);
+            self.has_ended = page.len() < PAGE;
+            self.page.extend(
+                page.into_iter()
+                    .filter(|(change, _)| moves_money(&change.event)),
+            );
+            let is_new = |event: &ChangeEvent| {
+                event.timestamp > self.newest && event.kind() != Some(ChangeKind::Expired)
+            };
+            self.has_ended |= self.page.iter().any(|(change, _)| is_new(&change.event));
+            (self.progress)(self.page.len() as u64);
+        }
+        Ok(self.page.front().copied())
+    }
+}
+
+/// Exports the new rows of a group. Returns their number, and the time of the last exported row.
+pub(crate) fn update(
+    folder: &Folder,
+    source: &mut impl Source,
+    group: GroupId,
+    progress: &dyn Fn(u64),
+) -> Result<(u64, u64), ExportError> {
+    let dir = folder.path.join(format!("transfers/group={}", group.0));
+    let (mut end, mut filter) = (End::find(&dir)?, QueryFilter::new_zeroed());
+    (filter.limit, filter.flags) = (1.into(), QueryFilter::REVERSED.into());
+    let newest: Vec<Transfer> = source.records(group, QUERY_TRANSFERS, filter.as_bytes())?;
+    let mut rows = Rows {
+        source,
+        group,
+        progress,
+        newest: newest.first().map_or(0, |newest| newest.timestamp.get()),
+        page: VecDeque::new(),
+        after: end.last,
+        has_ended: false,
+    };
+    let (exported, mut added) = (end.last.map_or(0, Cursor::next), 0);
+    if (rows.peek()?).is_some_and(|(next, _)| end.has_room(next.event.timestamp.get())) {
+        end.last = end.after;
+        rows.seek(end.after);
+    }
+    while let Some((first, _)) = rows.peek()? {
+        let mut file = folder.begin(COLUMNS)?;
+        (end.after, end.rows) = (end.last, 0);
+        while let Some((row, cursor)) = rows.peek()?
+            && (end.rows == 0 || end.has_room(row.event.timestamp.get()))
+        {
+            rows.page.pop_front();
+            file.push(row.event)?;
+            (end.last, end.time, end.rows) =
+                (Some(cursor), row.event.timestamp.get(), end.rows + 1);
+            added += u64::from(row.number >= exported);
+        }
+        let instant = Timestamp::from_nanosecond(end.time.into()).expect("it has 63 bits");
+        let (day, number) = (Offset::UTC.to_datetime(instant).date(), first.number.get());
+        file.finish(
+            &dir.join(format!("day={day}/{number:020}.parquet")),
+            &end.values(),
+        )?;
+    }
+    Ok((added, end.time))
+}

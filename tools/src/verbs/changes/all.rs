@@ -1,0 +1,57 @@
+//! `quorate changes --all` prints the new accounts and the changes of all groups as one stream.
+
+use std::io::{self, BufWriter, Write};
+use std::thread;
+
+use engine::Client;
+use engine::changes::{ChangesError, Position, Stream};
+
+use super::{Arguments, IDLE, is_still_read};
+use crate::catalogue::disk;
+use crate::client::unanswered;
+use crate::failure::Failure;
+
+/// The number of changes that are read ahead, over all groups.
+const AHEAD: usize = 32_768;
+
+pub(super) fn print(
+    arguments: &Arguments,
+    mut client: Client,
+    after: Position,
+) -> Result<(), Failure> {
+    let refuse = |error| match error {
+        ChangesError::Client(error) => unanswered(&error, arguments.nodes.places()),
+        error => {
+            let fix =
+                "continue after an earlier cursor, or leave --after out to read everything again";
+            let failure = Failure::new(
+                &disk::READER_AHEAD,
+                error.to_string(),
+                arguments.nodes.places(),
+            );
+            failure.with_fix(vec![fix.to_owned()])
+        }
+    };
+    let mut stream = Stream::new(client.layout().groups, after, AHEAD).map_err(refuse)?;
+    let (mut out, mut line) = (
+        BufWriter::with_capacity(1 << 16, io::stdout().lock()),
+        Vec::new(),
+    );
+    let mut left = arguments.count.unwrap_or(u64::MAX);
+    while left > 0 {
+        match stream.read(&mut client).map_err(refuse)? {
+            Some((group, event)) => {
+                line.clear();
+                api::encode::change(&mut line, group, &event, Some(stream.position()));
+                line.push(b'\n');
+                left -= 1;
+                if !is_still_read(out.write_all(&line))? {
+                    return Ok(());
+                }
+            }
+            None if arguments.follow && is_still_read(out.flush())? => thread::park_timeout(IDLE),
+            None => break,
+        }
+    }
+    is_still_read(out.flush()).map(drop)
+}

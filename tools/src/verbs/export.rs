@@ -1,0 +1,264 @@
+//! `quorate export` writes accounts and transfers as Parquet files, from a cluster or its backup.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, thread};
+
+use admin::words::count;
+use clap::Args;
+use engine::GroupId;
+use engine::changes::{ChangesError, Source};
+use engine::restore::GroupCopy;
+use export::{Export, ExportError};
+use indicatif::{ProgressBar, ProgressStyle};
+use serde::Serialize;
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
+use tempfile::TempDir;
+
+use crate::answer::{Answer, SCHEMA_VERSION, formatted};
+use crate::catalogue::{cluster, cold as store, disk};
+use crate::choices::Output;
+use crate::client::unanswered;
+use crate::failure::Failure;
+use crate::nodes::Nodes;
+use crate::quantity::parse_positive_duration;
+use crate::verbs::cold::Session;
+use crate::verbs::restore;
+
+const EXAMPLES: &str = "\
+Examples:
+  quorate export --addresses 127.0.0.1:4000 --to lake
+  quorate export --from s3://bank/de --to lake --follow
+
+The files are in the folders accounts and transfers. A second export into the same folder adds \
+only what is new, and fails if a restore has removed a transfer that was exported. With --from, \
+no node is asked, and the ledger is rebuilt in a temporary folder (see TMPDIR).";
+
+/// Flags of `quorate export`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Arguments {
+    /// Folder for the Parquet files; it is created if it is missing
+    #[arg(long, value_name = "DIR", value_parser = parse_folder)]
+    to: PathBuf,
+
+    /// Keep the files up to date until the command is stopped
+    #[arg(long)]
+    follow: bool,
+
+    /// Pause between two updates of --follow
+    #[arg(long, requires = "follow", value_name = "TIME", default_value = "1m", value_parser = parse_positive_duration)]
+    every: Duration,
+
+    /// Read the backup in this object store, and not the nodes: file:///folder or
+    /// s3://bucket/prefix?endpoint=URL&region=NAME
+    #[arg(long, value_name = "ADDRESS")]
+    from: Option<String>,
+
+    /// Key file, if the nodes encrypt objects with --cold-keys
+    #[arg(long, value_name = "FILE", env = "QUORATE_COLD_KEYS")]
+    cold_keys: Option<PathBuf>,
+
+    /// Key provider (file:PATH or command:PROGRAM), if the nodes encrypt objects with --keys
+    #[arg(
+        long,
+        value_name = "PROVIDER",
+        env = "QUORATE_KEYS",
+        hide_env_values = true
+    )]
+    keys: Option<String>,
+
+    #[command(flatten)]
+    nodes: Nodes,
+
+    /// How long to wait for an answer of a node
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_positive_duration)]
+    timeout: Duration,
+}
+
+fn parse_folder(text: &str) -> Result<PathBuf, &'static str> {
+    match text.is_empty() || text.contains("://") {
+        true => Err("expected the path of a folder on this machine"),
+        false => Ok(text.into()),
+    }
+}
+
+#[derive(Default, Serialize)]
+struct Report {
+    schema_version: u32,
+    /// The number of accounts in the files that were written.
+    accounts: u64,
+    /// The number of transfers and expiries that are new in the folder.
+    transfers: u64,
+}
+
+/// An export in progress.
+struct Run<'a> {
+    arguments: &'a Arguments,
+    export: Export,
+    bar: ProgressBar,
+    report: Report,
+}
+
+pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
+    let style = ProgressStyle::with_template("exporting {msg}: {human_pos} rows");
+    let start = || {
+        let export = Export::open(&arguments.to).map_err(|error| failure(&error, arguments))?;
+        Ok(Run {
+            arguments,
+            export,
+            bar: ProgressBar::no_length().with_style(style.expect("the template is valid")),
+            report: Report::default(),
+        })
+    };
+    let report = match &arguments.from {
+        None => {
+            let mut client = arguments.nodes.client(arguments.timeout)?;
+            let groups = client.layout().groups;
+            start()?
+                .repeat(|run| (0..groups).try_for_each(|group| run.update(&mut client, group)))?
+        }
+        Some(address) => {
+            let (cold_keys, keys) = (arguments.cold_keys.as_deref(), arguments.keys.as_deref());
+            let mut backup = Backup {
+                session: Session::with_keys((address, "--from"), cold_keys, keys)?,
+                copies: Vec::new(),
+                folder: temporary_folder()?,
+            };
+            start()?.repeat(|run| backup.export(run))?
+        }
+    };
+    Ok(Answer::done(formatted(output, &report, |report| {
+        let (accounts, to) = (count(report.accounts, "account"), arguments.to.display());
+        format!(
+            "wrote {} and {accounts} to {to}\n",
+            count(report.transfers, "new transfer")
+        )
+    })))
+}
+
+impl Run<'_> {
+    /// Updates all groups once, or for ever with `--follow`. An outage of the source ends only the
+    /// first update.
+    fn repeat(
+        mut self,
+        mut update: impl FnMut(&mut Self) -> Result<(), Failure>,
+    ) -> Result<Report, Failure> {
+        update(&mut self)?;
+        while self.arguments.follow {
+            self.bar.set_message("is up to date");
+            thread::park_timeout(self.arguments.every);
+            match update(&mut self) {
+                Err(failure)
+                    if failure.is(&cluster::NOBODY_ANSWERS)
+                        || failure.is(&store::COLD_UNREACHABLE) =>
+                {
+                    log::warn!(
+                        "the export is behind and goes on trying: {}",
+                        failure.evidence()
+                    );
+                }
+                outcome => outcome?,
+            }
+        }
+        self.bar.finish_and_clear();
+        self.report.schema_version = SCHEMA_VERSION;
+        Ok(self.report)
+    }
+
+    fn update(&mut self, source: &mut impl Source, group: u64) -> Result<(), Failure> {
+        self.bar.set_message(format!("group {group}"));
+        let written = self
+            .export
+            .update(source, GroupId(group), &|rows| self.bar.inc(rows));
+        let written = written.map_err(|error| failure(&error, self.arguments))?;
+        self.report.accounts += written.accounts;
+        self.report.transfers += written.transfers;
+        Ok(())
+    }
+}
+
+/// A store, and the groups that have been rebuilt from it.
+struct Backup {
+    session: Session,
+    /// The copies that `--follow` keeps for its next update.
+    copies: Vec<GroupCopy>,
+    folder: TempDir,
+}
+
+impl Backup {
+    fn export(&mut self, run: &mut Run<'_>) -> Result<(), Failure> {
+        let route = self.session.route(None, None, &BTreeSet::new())?;
+        for group in 0..route.groups.len() {
+            let dir = self.folder.path().join(group.to_string());
+            let refuse = |error| restore::failure(&error, &dir.display().to_string());
+            if self.copies.len() <= group {
+                fs::create_dir_all(&dir).map_err(|error| no_temporary_folder(&error))?;
+                let copy = GroupCopy::open((&route, group as u64), &dir, self.session.has_keys);
+                self.copies.push(copy.map_err(refuse)?);
+            }
+            let copy = &mut self.copies[if run.arguments.follow { group } else { 0 }];
+            run.bar
+                .set_message(format!("group {group}, which is being rebuilt"));
+            let advance = async |store: &_| copy.advance(store, &route, &|_| run.bar.tick()).await;
+            self.session.run(advance).map_err(refuse)?;
+            run.update(copy, group as u64)?;
+            if !run.arguments.follow {
+                self.copies.clear();
+                fs::remove_dir_all(&dir).map_err(|error| no_temporary_folder(&error))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Makes a folder that is also removed if a signal ends the process.
+fn temporary_folder() -> Result<TempDir, Failure> {
+    let make = || {
+        let mut signals = Signals::new([SIGHUP, SIGINT, SIGTERM])?;
+        let folder = tempfile::Builder::new()
+            .prefix("quorate-export-")
+            .tempdir()?;
+        let path = folder.path().to_owned();
+        thread::Builder::new()
+            .name("signals".to_owned())
+            .spawn(move || {
+                for signal in signals.forever() {
+                    // The process is ending, so there is nothing to do about a failure.
+                    let _ = fs::remove_dir_all(&path);
+                    let _ = signal_hook::low_level::emulate_default_handler(signal);
+                }
+            })?;
+        Ok(folder)
+    };
+    make().map_err(|error| no_temporary_folder(&error))
+}
+
+fn no_temporary_folder(error: &std::io::Error) -> Failure {
+    let fix = vec!["set TMPDIR to a folder with room for a copy of the ledger".to_owned()];
+    let place = std::env::temp_dir().display().to_string();
+    Failure::new(&disk::EXPORT_FAILED, error.to_string(), place).with_fix(fix)
+}
+
+fn failure(error: &ExportError, arguments: &Arguments) -> Failure {
+    let place = |to: &Path| format!("--to {}", to.display());
+    match error {
+        ExportError::Source(ChangesError::Client(error)) => {
+            unanswered(error, arguments.nodes.places())
+        }
+        ExportError::Source(_) => {
+            let cause = "the folder has transfers that the ledger lacks";
+            Failure::new(&disk::READER_AHEAD, cause, place(&arguments.to)).with_fix(vec![
+                "if the ledger was restored, or the folder is another cluster's: export into an empty folder".to_owned(),
+                "if the folder was exported from the nodes a moment ago: wait for the backup to catch up".to_owned(),
+            ])
+        }
+        _ => Failure::new(
+            &disk::EXPORT_FAILED,
+            error.to_string(),
+            place(&arguments.to),
+        ),
+    }
+}

@@ -1,0 +1,220 @@
+//! Tests that `quorate export` writes every transfer once, and balances that are their sums.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+
+use parquet::file::reader::SerializedFileReader;
+use parquet::record::Field;
+use serde_json::json;
+
+use crate::http::client::Http;
+use crate::http::{alone, flagged, open_accounts, transfer};
+use crate::processes::{Ends, output_of, quorate, until};
+
+type Row = BTreeMap<String, Field>;
+
+fn files(dir: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(dir)
+        .into_iter()
+        .flatten()
+        .map(|entry| entry.expect("it is readable").path());
+    let mut all = Vec::from_iter(paths.flat_map(|path| {
+        if path.is_dir() {
+            files(&path)
+        } else {
+            vec![path]
+        }
+    }));
+    all.sort();
+    all
+}
+
+fn rows(dir: &Path) -> Vec<Row> {
+    let read = |path: PathBuf| {
+        SerializedFileReader::new(File::open(path).expect("it exists")).expect("it is Parquet")
+    };
+    let rows = files(dir).into_iter().flat_map(read);
+    rows.map(|row| {
+        row.expect("it is intact")
+            .into_columns()
+            .into_iter()
+            .collect()
+    })
+    .collect()
+}
+
+/// Returns an id or an amount, whichever of its columns has it.
+fn number(row: &Row, name: &str) -> u128 {
+    let bytes = match &row[name] {
+        Field::Decimal(decimal) => decimal.data(),
+        Field::Bytes(bytes) => bytes.data(),
+        _ => return number(row, &format!("{name}_exact")),
+    };
+    u128::from_be_bytes(bytes.try_into().expect("it has sixteen bytes"))
+}
+
+/// Checks that the posted balances are the sums of the transfers, and returns the transfers' ids.
+fn check(lake: &Path) -> Vec<u128> {
+    let transfers = rows(&lake.join("transfers"));
+    let is_posted = |row: &&Row| {
+        ["single_phase", "two_phase_posted"]
+            .map(|name| Field::Str(name.into()))
+            .contains(&row["type"])
+    };
+    for account in rows(&lake.join("accounts")) {
+        for side in ["debit", "credit"] {
+            let own = transfers
+                .iter()
+                .filter(|row| row[&format!("{side}_account_id")] == account["id"]);
+            let sum: u128 = own.filter(is_posted).map(|row| number(row, "amount")).sum();
+            assert_eq!(
+                sum,
+                number(&account, &format!("{side}s_posted")),
+                "{account:?}"
+            );
+        }
+    }
+    let mut ids = Vec::from_iter(transfers.iter().map(|row| number(row, "id")));
+    ids.sort_unstable();
+    ids
+}
+
+fn command(source: &str, lake: &Path) -> Command {
+    let mut command = quorate(&["export", source, "--to"]);
+    command.arg(lake).stderr(Stdio::piped());
+    command
+}
+
+fn export(source: &str, lake: &Path) -> String {
+    let Output { stdout, stderr, .. } = output_of(&mut command(source, lake));
+    String::from_utf8([stdout, stderr].concat()).expect("it is text")
+}
+
+fn pay(http: &mut Http, ids: std::ops::Range<u64>) {
+    let payment = |id| transfer(id, [(1, 2), (3, 4)][id as usize % 2], id, 1 + id as u32 % 2);
+    let statuses = http.write("/v1/transfers", &ids.map(payment).collect());
+    assert!(statuses.iter().all(|status| status == "created"));
+}
+
+#[test]
+fn the_nodes_and_the_store_give_the_same_files_and_a_second_export_adds_only_what_is_new() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let [store, lake, copy] = ["store", "lake", "copy"].map(|name| base.path().join(name));
+    fs::create_dir(&store).expect("it is new");
+    let store = format!("file://{}", store.display());
+    let (_node, address, api) = alone(base.path(), &["--cold", &store, "--cold-every", "50ms"]);
+    let (mut http, nodes, store) = (
+        Http::to(api),
+        format!("--addresses={address}"),
+        format!("--from={store}"),
+    );
+    open_accounts(&mut http);
+    pay(&mut http, 10..6_000);
+    let mut huge = transfer(6_000, (3, 4), 0, 2);
+    huge["amount"] = (u128::MAX / 2).to_string().into();
+    let post = flagged(
+        json!({ "id": 6_002, "pending_id": 6_001, "amount": 3 }),
+        "post_pending_transfer",
+    );
+    let events = json!([
+        huge,
+        flagged(transfer(6_001, (1, 2), 9, 1), "pending"),
+        post,
+        transfer(7, (1, 99), 1, 1)
+    ]);
+    http.post("/v1/transfers", &events);
+    assert!(export(&nodes, &lake).starts_with("wrote 5,993 new transfers and 4 accounts"));
+    assert!(export(&nodes, &lake).starts_with("wrote 0 new transfers and 0 accounts"));
+    pay(&mut http, 6_003..6_100);
+    assert!(export(&nodes, &lake).starts_with("wrote 97 new transfers"));
+    assert_eq!(check(&lake), Vec::from_iter(10..6_100));
+    let newest = files(&lake.join("transfers"))
+        .pop()
+        .expect("there are files");
+    fs::write(&newest, "damaged").expect("it is ours");
+    assert!(export(&nodes, &lake).contains("remove it to export its rows again"));
+    fs::remove_file(newest).expect("it is ours");
+
+    until("the store has a moment", || {
+        export(&store, &copy).starts_with("wrote")
+    });
+    let follower = command(&store, &copy)
+        .args(["--follow", "--every", "50ms"])
+        .env("TMPDIR", base.path())
+        .spawn();
+    let mut follower = Ends(follower.expect("the binary runs"));
+    for ids in [6_100..6_110, 6_110..6_120] {
+        pay(&mut http, ids.clone());
+        assert!(export(&nodes, &lake).starts_with("wrote"));
+        until("the follower has the balances", || {
+            assert!(matches!(follower.0.try_wait(), Ok(None)));
+            rows(&copy.join("accounts")) == rows(&lake.join("accounts"))
+        });
+        assert_eq!(check(&copy), Vec::from_iter(10..u128::from(ids.end)));
+    }
+    assert_eq!(rows(&copy.join("transfers")), rows(&lake.join("transfers")));
+    assert!(export(&nodes, &copy).contains("another export is writing"));
+}
+
+#[test]
+fn balances_fit_the_transfers_under_load_and_another_history_is_refused() {
+    let [base, other] = [(); 2].map(|()| tempfile::tempdir().expect("a temporary folder"));
+    let ((_node, address, api), lake) = (alone(base.path(), &[]), base.path().join("lake"));
+    let mut http = Http::to(api);
+    open_accounts(&mut http);
+    let mut next = 10;
+    for _ in 0..3 {
+        let mut run = command(&format!("--addresses={address}"), &lake)
+            .spawn()
+            .expect("the binary runs");
+        while next == 10 || run.try_wait().expect("it is ours").is_none() {
+            pay(&mut http, next..next + 2);
+            next += 2;
+        }
+        assert!(run.wait().expect("it has ended").success());
+        check(&lake);
+    }
+    export(&format!("--addresses={address}"), &lake);
+    let (_other, address, api) = alone(other.path(), &[]);
+    open_accounts(&mut Http::to(api));
+    assert!(export(&format!("--addresses={address}"), &lake).contains("E3014"));
+    assert_eq!(check(&lake), Vec::from_iter(10..u128::from(next)));
+}
+
+#[test]
+fn each_day_has_its_own_files() {
+    const DAY: u64 = 86_400_000_000_000;
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let ((_node, address, api), lake) = (alone(base.path(), &[]), base.path().join("lake"));
+    let mut http = Http::to(api);
+    let mut import = |path, mut event: serde_json::Value, time: u64| {
+        event["timestamp"] = time.to_string().into();
+        assert_eq!(
+            http.write(path, &json!([flagged(event, "imported")])),
+            ["created"]
+        );
+    };
+    for id in [1, 2] {
+        import(
+            "/v1/accounts",
+            json!({ "id": id, "ledger": 2, "code": 1 }),
+            id,
+        );
+    }
+    for times in [&[DAY - 1, DAY][..], &[2 * DAY - 1, 2 * DAY], &[40 * DAY]] {
+        for time in times {
+            import("/v1/transfers", transfer(*time, (1, 2), 5, 2), *time);
+        }
+        assert!(export(&format!("--addresses={address}"), &lake).starts_with("wrote"));
+    }
+    let expected = [("01-01", 0), ("01-02", 1), ("01-03", 3), ("02-10", 4)];
+    let path = |(day, first)| {
+        lake.join(format!(
+            "transfers/group=0/day=1970-{day}/{first:020}.parquet"
+        ))
+    };
+    assert_eq!(files(&lake.join("transfers")), expected.map(path));
+    assert_eq!(check(&lake).len(), 5);
+}

@@ -1,0 +1,104 @@
+//! A minimal HTTP client, which sends exactly the bytes that a test gives it.
+
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+
+use serde_json::Value;
+
+use crate::processes::{PATIENCE, until};
+
+pub(crate) const JSON: &str = "Content-Type: application/json\r\n";
+
+/// A connection to a node's API.
+pub(crate) struct Http<S = TcpStream>(pub(crate) BufReader<S>);
+
+/// Connects to a port, and waits for a node that has not opened it yet.
+pub(crate) fn dial(address: SocketAddr) -> TcpStream {
+    let mut stream = None;
+    until("the API listens", || {
+        stream = TcpStream::connect(address).ok();
+        stream.is_some()
+    });
+    let stream = stream.expect("it has connected");
+    stream.set_read_timeout(Some(PATIENCE)).expect("it is open");
+    stream
+}
+
+impl Http {
+    pub(crate) fn to(address: SocketAddr) -> Self {
+        Self(BufReader::new(dial(address)))
+    }
+}
+
+impl<S: Read + Write> Http<S> {
+    /// Sends a request. `line` is the method and the path, and each of the `headers` ends its line.
+    pub(crate) fn send(&mut self, line: &str, headers: &str, body: &str) -> io::Result<()> {
+        let unless = |name: &str, value: String| match headers.contains(name) {
+            true => String::new(),
+            false => format!("{name}: {value}\r\n"),
+        };
+        let usual =
+            unless("Host", "localhost".into()) + &unless("Content-Length", body.len().to_string());
+        let request = format!("{line} HTTP/1.1\r\n{usual}{headers}\r\n{body}");
+        self.0.get_mut().write_all(request.as_bytes())
+    }
+
+    pub(crate) fn line(&mut self) -> io::Result<String> {
+        let mut line = String::new();
+        match self.0.read_line(&mut line)? {
+            0 => Err(io::ErrorKind::UnexpectedEof.into()),
+            _ => Ok(line.trim_end().to_owned()),
+        }
+    }
+
+    /// Reads the status and the body of a response. An error must be a problem as in RFC 9457.
+    pub(crate) fn receive(&mut self) -> io::Result<(u16, Value)> {
+        let status: u16 = self.line()?[9..12].parse().expect("a status");
+        let (mut body, mut is_problem) = (Vec::new(), false);
+        while let Some((name, value)) = self.line()?.split_once(": ") {
+            is_problem |= value == "application/problem+json";
+            if name == "content-length" {
+                body.resize(value.parse().expect("a length"), 0);
+            }
+        }
+        self.0.read_exact(&mut body)?;
+        let body: Value = serde_json::from_slice(&body).unwrap_or_default();
+        assert!(
+            status < 400 || is_problem && body["status"] == status,
+            "{body}"
+        );
+        Ok((status, body))
+    }
+
+    pub(crate) fn ask(&mut self, line: &str, headers: &str, body: &str) -> (u16, Value) {
+        let answer = self.send(line, headers, body).and_then(|()| self.receive());
+        answer.expect("the node answers")
+    }
+
+    #[track_caller]
+    pub(crate) fn get(&mut self, path: &str) -> Value {
+        let (status, body) = self.ask(&format!("GET {path}"), "", "");
+        assert_eq!(status, 200, "{path}: {body}");
+        body
+    }
+
+    #[track_caller]
+    pub(crate) fn post(&mut self, path: &str, body: &Value) -> Value {
+        let (status, body) = self.ask(&format!("POST {path}"), JSON, &body.to_string());
+        assert_eq!(status, 200, "{path}: {body}");
+        body
+    }
+
+    /// Sends a write, and returns the status of each event.
+    #[track_caller]
+    pub(crate) fn write(&mut self, path: &str, events: &Value) -> Vec<String> {
+        column(&self.post(path, events), "status")
+    }
+}
+
+/// Returns one string of each object in a list.
+#[track_caller]
+pub(crate) fn column(list: &Value, name: &str) -> Vec<String> {
+    let text = |row: &Value| row[name].as_str().expect(name).to_owned();
+    list.as_array().expect("a list").iter().map(text).collect()
+}

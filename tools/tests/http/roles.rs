@@ -1,0 +1,120 @@
+//! Tests the API over TLS, with an ordinary client that checks the node's host name.
+
+use std::io::BufReader;
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
+use std::sync::Arc;
+
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use serde_json::json;
+
+use super::client::{Http, JSON, dial};
+use super::{alone, open_accounts, transfer};
+use crate::processes::{CLUSTER, quorate, until};
+
+/// Connects with the certificate of a holder, or with none.
+fn connect(
+    api: SocketAddr,
+    tls: &Path,
+    holder: Option<&str>,
+) -> Http<StreamOwned<ClientConnection, TcpStream>> {
+    let read = |path: &Path| {
+        let all = CertificateDer::pem_file_iter(path).expect("it exists");
+        Vec::from_iter(all.map(|one| one.expect("it is PEM")))
+    };
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(read(&tls.join("node-1/nodes.pem")));
+    let builder =
+        ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
+    let builder = builder
+        .with_safe_default_protocol_versions()
+        .expect("ring has them");
+    let builder = builder.with_root_certificates(roots);
+    let config = match holder.map(|holder| tls.join(holder)) {
+        None => builder.with_no_client_auth(),
+        Some(dir) => {
+            let key = PrivateKeyDer::from_pem_file(dir.join("key.pem")).expect("a key");
+            builder
+                .with_client_auth_cert(read(&dir.join("cert.pem")), key)
+                .expect("they match")
+        }
+    };
+    let host = "node-1.bank.example".try_into().expect("a host name");
+    let connection = ClientConnection::new(Arc::new(config), host).expect("it is valid");
+    Http(BufReader::new(StreamOwned::new(connection, dial(api))))
+}
+
+fn cert(folder: &Path, line: &str) {
+    let mut command = quorate(&["cert"]);
+    let status = command.args(line.split(' ')).current_dir(folder).status();
+    assert!(status.expect("the binary runs").success(), "{line}");
+}
+
+#[test]
+fn each_certificate_has_its_roles_rights_until_it_is_revoked() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let cert = |line: &str| cert(base.path(), line);
+    for out in ["tls", "other"] {
+        cert(&format!(
+            "new --domain bank.example --cluster {CLUSTER} --nodes 1 --out {out}"
+        ));
+        cert(&format!("add client shop --out {out}"));
+    }
+    cert("add auditor books --out tls");
+    let tls = base.path().join("tls");
+    let (_node, _, api) = alone(
+        base.path(),
+        &["--tls", &tls.join("node-1").display().to_string()],
+    );
+    // More silent connections than may wait for their handshake.
+    let _silent = Vec::from_iter((0..270).map(|_| dial(api)));
+    let mut shop = connect(api, &tls, Some("client-shop"));
+    open_accounts(&mut shop);
+    let payment = json!([transfer(10, (1, 2), 50, 1)]).to_string();
+    for (holder, expected) in [
+        ("auditor-books", [403, 200, 200]),
+        ("operator-admin", [403, 403, 200]),
+        ("node-1", [403, 403, 403]),
+    ] {
+        let mut http = connect(api, &tls, Some(holder));
+        let lines = [
+            "POST /v1/transfers",
+            "GET /v1/changes",
+            "GET /v1/groups/0/limits",
+        ];
+        assert_eq!(
+            lines.map(|line| http.ask(line, JSON, &payment).0),
+            expected,
+            "{holder}"
+        );
+    }
+    for holder in [None, Some("../other/client-shop")] {
+        let mut http = connect(api, &tls, holder);
+        let sent = http.send("POST /v1/transfers", JSON, &payment);
+        let refusal = sent
+            .and_then(|()| http.receive())
+            .expect_err("it is refused");
+        assert!(refusal.to_string().contains("alert"), "{refusal}");
+    }
+    assert_eq!(shop.get("/v1/transfers"), json!([]));
+
+    let mut events = connect(api, &tls, Some("client-shop"));
+    assert_eq!(
+        events
+            .ask("GET /v1/changes", "Accept: text/event-stream\r\n", "")
+            .0,
+        200
+    );
+    cert("revoke tls/client-shop");
+    std::fs::copy(
+        tls.join("authority/revoked.txt"),
+        tls.join("node-1/revoked.txt"),
+    )
+    .expect("it exists");
+    while events.line().expect("the stream says why it ends") != "event: problem" {}
+    until("the open connection is refused", || {
+        shop.ask("GET /v1/accounts/1", "", "").0 == 403
+    });
+}
