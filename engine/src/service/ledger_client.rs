@@ -14,12 +14,15 @@
 //!   in flight are sent together in the next request.
 //! - Each call is a separate batch, so a chain or a run of imported events never mixes with other
 //!   calls.
+//! - A call that waits for an open chain holds up no other, unless its request has a chain over
+//!   several groups or goes through a gateway. Later calls may thus overtake it.
 //! - An acknowledged write is durable on a quorum. The client retries after a lost connection or a
 //!   leader's failure, and the write is still executed exactly once.
 //! - The queue is bounded. When it is full, a call returns `Busy` at once, and `room` reports the
 //!   free capacity.
 //! - While a request is overdue, the client searches for nodes that have joined or moved.
 
+mod ask;
 mod calls;
 pub mod choices;
 mod demands;
@@ -49,8 +52,9 @@ use crate::config::Layout;
 use crate::network::addresses::place::Place;
 use crate::network::tls::Tls;
 use crate::service::gateway::shapes::shape_of;
+use crate::service::ledger_client::ask::Ask;
 pub use crate::service::ledger_client::slot::Pending;
-use crate::service::ledger_client::worker::{Ask, Route, Worker};
+use crate::service::ledger_client::worker::{Route, Worker};
 
 /// The maximum bytes of calls that may wait to be sent. Further calls return `Busy`.
 pub const QUEUE_BYTES_MAX: usize = 64 << 20;

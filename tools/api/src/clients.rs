@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use engine::addresses::place::Place;
 use engine::clock::SystemClock;
+use engine::gateway::route::group_of;
 use engine::ledger_client::choices::DemandError;
 use engine::region::Region;
 use engine::security::Security;
@@ -31,6 +32,8 @@ const STALENESS_STEPS: [u32; 4] = [10, 100, 1_000, 10_000];
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
     Write,
+    /// A write with a chain over several groups, which holds up its whole batch while it waits.
+    Crossing,
     Lookup,
     Scan,
     /// Any read of an auditor.
@@ -42,7 +45,7 @@ pub(crate) struct Clients {
     pub(crate) layout: Layout,
     tls: Option<Tls>,
     /// The client of each class.
-    plain: [LedgerClient; 4],
+    plain: [LedgerClient; 5],
     /// The clients with a freshness or a durability, each made when it is first needed.
     demanding: Mutex<Vec<(Class, Demand, LedgerClient)>>,
     /// The lock that lets one request at a time ask the cluster for its present members.
@@ -91,7 +94,7 @@ impl Clients {
         Ok(Self {
             layout: server.layout().clone(),
             tls: security.tls().cloned(),
-            plain: [client()?, client()?, client()?, client()?],
+            plain: [client()?, client()?, client()?, client()?, client()?],
             demanding: Mutex::default(),
             discovery: tokio::sync::Mutex::default(),
             region: region.transpose()?,
@@ -170,6 +173,23 @@ impl Clients {
             }
         }
         has_own && has_unmapped && has_chain()
+    }
+
+    /// Returns the class of a local write in these ledgers. The ledger 0 may stand for any.
+    pub(crate) fn class_of_write(
+        &self,
+        mut ledgers: impl Iterator<Item = u32>,
+        has_chain: impl FnOnce() -> bool,
+    ) -> Class {
+        let (groups, mut first) = (self.layout.groups, None);
+        let is_elsewhere = |ledger| {
+            let group = group_of(ledger, groups);
+            ledger == 0 || *first.get_or_insert(group) != group
+        };
+        match groups > 1 && has_chain() && ledgers.any(is_elsewhere) {
+            true => Class::Crossing,
+            false => Class::Write,
+        }
     }
 
     /// Returns the client for payments to other regions.

@@ -162,8 +162,8 @@ impl Handler {
         events: Vec<u8>,
     ) -> Result<Response, Problem> {
         let has_chain = || column(event, "flags", &events).any(|flags| flags & 1 == 1);
-        let ledgers = column(event, "ledger", &events).map(|ledger| ledger as u32);
-        let is_abroad = self.clients.may_leave_region(ledgers, has_chain);
+        let ledgers = || column(event, "ledger", &events).map(|ledger| ledger as u32);
+        let is_abroad = self.clients.may_leave_region(ledgers(), has_chain);
         let durability = durability(&admitted.parameters.options, is_abroad)?;
         let is_slow = is_abroad || durability.is_some();
         let budget = if is_slow {
@@ -176,7 +176,9 @@ impl Handler {
             match durability {
                 Some(durability) => self.clients.durable(durability).await,
                 None if is_abroad => self.clients.abroad().await,
-                None => Ok(self.clients.plain(Class::Write)),
+                None => Ok(self
+                    .clients
+                    .plain(self.clients.class_of_write(ledgers(), has_chain))),
             }
         };
         let client: LedgerClient = timeout_at(admitted.deadline, client)
@@ -208,7 +210,7 @@ impl Handler {
     async fn read(
         &self,
         admitted: &Admitted,
-        row: &Record,
+        row: &'static Record,
         rows: usize,
     ) -> Result<Response, Problem> {
         let (route, share) = (admitted.route, admitted.reserve(&self.reads, rows)?);
@@ -223,18 +225,28 @@ impl Handler {
         };
         let reply = call(&client, route.operation, &admitted.parameters.record).map_err(unsent)?;
         let found = timeout_at(admitted.deadline, reply).await.map_err(late)?;
-        let (found, mut text) = (found.map_err(unavailable)?, Vec::new());
-        match route.form {
-            Form::Get(key, _) if found.is_empty() => {
-                let id = key.fields[0].get(&admitted.parameters.record);
-                let cause = format!("nothing has the id {id}, or had it at the given time");
-                return Err(NOT_FOUND.because(cause));
-            }
-            Form::Get(..) => encode::record(&mut text, row, &found),
-            _ => encode::list(&mut text, row, &found),
+        let found = found.map_err(unavailable)?;
+        if let Form::Get(key, _) = route.form
+            && found.is_empty()
+        {
+            let id = key.fields[0].get(&admitted.parameters.record);
+            let cause = format!("nothing has the id {id}, or had it at the given time");
+            return Err(NOT_FOUND.because(cause));
         }
-        text.push(b'\n');
-        Ok(response::json(text, share))
+        let is_long = found.len() > INLINE_ROWS_MAX * row.bytes;
+        let respond = move || {
+            let mut text = Vec::new();
+            match route.form {
+                Form::Get(..) => encode::record(&mut text, row, &found),
+                _ => encode::list(&mut text, row, &found),
+            }
+            text.push(b'\n');
+            Ok(response::json(text, share))
+        };
+        match is_long {
+            true => blocking(respond).await,
+            false => respond(),
+        }
     }
 
     /// Executes a read of one group, and blocks meanwhile.

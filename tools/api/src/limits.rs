@@ -13,6 +13,8 @@ pub(crate) const HEAD_BYTES_MAX: usize = 128 << 10;
 pub(crate) const BODY_BYTES_MAX: usize = 8 << 20;
 /// The most events or ids in a request, and the most rows in a reply.
 pub(crate) const ROWS_MAX: usize = 8189;
+/// The most rows that the API's own thread writes as JSON. A longer reply would delay payments.
+pub(crate) const INLINE_ROWS_MAX: usize = 256;
 
 /// The memory of each of the three kinds of requests: reads, local writes, and writes that wait for
 /// other regions or for more copies.

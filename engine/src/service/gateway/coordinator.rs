@@ -30,6 +30,7 @@ pub(crate) mod roster;
 mod strangers;
 mod sub_requests;
 mod ways;
+pub(crate) mod withdrawal;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -148,6 +149,8 @@ pub struct Coordinator {
     claims: FxHashMap<u128, Claim>,
     /// The clients whose session ended before any part of their request was executed.
     untouched: Vec<u128>,
+    /// True if events that wait for an open chain are handed back to the client.
+    withdraws: bool,
     /// Lines for the log, with the connections that they are about.
     notes: Vec<(ClientConnectionId, Note)>,
     /// The routing state for remote regions, if the cluster is one of several.
@@ -201,6 +204,7 @@ impl Coordinator {
             reads: Reads::default(),
             claims: FxHashMap::default(),
             untouched: Vec::new(),
+            withdraws: false,
             notes: Vec::new(),
             abroad: None,
             leaders: FxHashMap::default(),

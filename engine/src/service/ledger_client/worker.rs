@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use ledger::operations::{Operation, selection};
+use ledger::operations::selection;
 use mio::{Events, Poll, Token, Waker};
 use net::client::ClientError;
 use net::request::ReplyHead;
@@ -35,9 +35,9 @@ use crate::service::gateway::coordinator::{ClientConnectionId, Coordinator, Effe
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::shapes::shape_of;
 use crate::service::gateway::upstreams::{Question, Upstreams};
+use crate::service::ledger_client::ask::Ask;
 use crate::service::ledger_client::demands::Demands;
 use crate::service::ledger_client::gateways::Gateways;
-use crate::service::ledger_client::slot::{Pending, Slot};
 use crate::service::ledger_client::{LedgerClientError, QUEUE_BYTES_MAX, events_max};
 
 const WAKER: Token = Token(usize::MAX);
@@ -57,39 +57,21 @@ pub(super) enum Route {
     Gateways(Box<Gateways>),
 }
 
-/// One call of the ledger client, with the slot that receives its result.
-#[derive(Debug)]
-pub(super) struct Ask {
-    operation: u8,
-    elements: Vec<u8>,
-    slot: Arc<Slot>,
-}
-
-impl Ask {
-    pub(super) fn new<R>(operation: u8, elements: Vec<u8>) -> (Self, Pending<R>) {
-        let slot = Arc::new(Slot::default());
-        let pending = Pending::of(Arc::clone(&slot));
-        let ask = Self {
-            operation,
-            elements,
-            slot,
-        };
-        (ask, pending)
-    }
-
-    /// Returns true if the call is a read whose caller no longer waits for it.
-    fn is_abandoned(&self) -> bool {
-        let writes = || Operation::find(self.operation).is_some_and(|row| row.writes);
-        Arc::strong_count(&self.slot) == 1 && !writes()
-    }
-}
-
 /// Calls that wait to be sent.
 #[derive(Debug, Default)]
 struct Queue {
     asks: VecDeque<Ask>,
+    /// The calls that wait for an open chain, the next to be tried first.
+    held: VecDeque<Ask>,
     bytes: usize,
     closed: bool,
+}
+
+impl Queue {
+    fn take_all(&mut self) -> Vec<Ask> {
+        self.bytes = 0;
+        self.held.drain(..).chain(self.asks.drain(..)).collect()
+    }
 }
 
 /// The state that callers and the worker thread share.
@@ -172,7 +154,7 @@ impl Drop for Worker {
 fn close(shared: &Shared) {
     let mut queue = shared.queue();
     queue.closed = true;
-    let asks = std::mem::take(&mut queue.asks);
+    let asks = queue.take_all();
     drop(queue);
     for ask in asks {
         ask.slot.put(Err(LedgerClientError::Closed));
@@ -251,7 +233,7 @@ impl Work {
             upstreams,
             route,
             cluster: layout.cluster.into(),
-            coordinator: Coordinator::of_client(layout, Arc::<Counters>::default()),
+            coordinator: Coordinator::of_client(layout, Arc::<Counters>::default()).withdrawing(),
             lanes: (0..LANES).map(lane).collect(),
             poll,
             shared,
@@ -285,6 +267,7 @@ impl Work {
             if !matches!(self.route, Route::Gateways(_)) {
                 self.follow_nodes(now);
             }
+            self.release_held(now);
             self.send(now);
             self.act(now);
             self.exchange(now);
@@ -302,7 +285,8 @@ impl Work {
         self.swept_at = now;
         let mut queue = self.shared.queue();
         queue.asks.retain(|ask| !ask.is_abandoned());
-        queue.bytes = queue.asks.iter().map(|ask| ask.elements.len()).sum();
+        let all = queue.asks.iter().chain(&queue.held);
+        queue.bytes = all.map(|ask| ask.elements.len()).sum();
         drop(queue);
         // The gateways' protocol has no way to cancel a request.
         if matches!(self.route, Route::Gateways(_)) {
@@ -355,12 +339,35 @@ impl Work {
         if busy < LANES && !self.shared.queue().asks.is_empty() {
             return Some(Duration::ZERO);
         }
-        if busy == 0 {
+        let held_until = self.next_held_until();
+        if busy == 0 && held_until.is_none() {
             return None;
         }
         let now = SystemClock.now();
-        let due = self.coordinator.next_due();
+        let due = self
+            .coordinator
+            .next_due()
+            .into_iter()
+            .chain(held_until)
+            .min();
         Some(due.map_or(LOOK, |due| Duration::from_nanos(due.since(now)).min(LOOK)))
+    }
+
+    /// Returns the time at which the next held call is tried. There is none while another is being
+    /// tried, so that held calls take at most one lane.
+    fn next_held_until(&self) -> Option<Time> {
+        let queue = self.shared.queue();
+        let until = queue.held.front()?.held_until;
+        let sent = self.lanes.iter().filter_map(|lane| lane.asks.first());
+        let is_trying = sent.chain(&queue.asks).any(|ask| ask.held_until.is_some());
+        until.filter(|_| !is_trying)
+    }
+
+    fn release_held(&mut self, now: Time) {
+        if self.next_held_until().is_some_and(|until| until <= now) {
+            let queue = &mut *self.shared.queue();
+            queue.asks.extend(queue.held.pop_front());
+        }
     }
 
     fn read(&mut self, upstream: usize, now: Time) {
@@ -402,10 +409,7 @@ impl Work {
 
     /// Fails all queued calls with the given error.
     fn fail_waiting(&mut self, error: impl Fn() -> LedgerClientError) {
-        let mut queue = self.shared.queue();
-        queue.bytes = 0;
-        let asks = std::mem::take(&mut queue.asks);
-        drop(queue);
+        let asks = self.shared.queue().take_all();
         for ask in asks {
             ask.slot.put(Err(error()));
         }
@@ -417,6 +421,24 @@ impl Work {
         for ask in asks.into_iter().rev() {
             queue.bytes += ask.elements.len();
             queue.asks.push_front(ask);
+        }
+    }
+
+    /// Queues the calls of one request whose events were withdrawn.
+    fn send_again(&mut self, mut withdrawn: Vec<Ask>) {
+        let count = withdrawn.len();
+        (withdrawn.iter_mut()).for_each(|ask| ask.split(count, SystemClock.now()));
+        match &withdrawn[..] {
+            [] => {}
+            [held] => {
+                let mut queue = self.shared.queue();
+                let place = queue
+                    .held
+                    .partition_point(|other| other.held_until <= held.held_until);
+                queue.bytes += held.elements.len();
+                queue.held.insert(place, withdrawn.remove(0));
+            }
+            _ => self.put_back(withdrawn),
         }
     }
 
@@ -479,10 +501,9 @@ impl Work {
                     <= BODY_BYTES_MAX
                 && (results + more) * shape.result_bytes + trailer(shape.result_bytes)
                     <= BODY_BYTES_MAX;
-            let same = asks
-                .first()
-                .is_none_or(|first| first.operation == next.operation);
-            if !(asks.is_empty() || fits && same) {
+            let kind = |ask: &Ask| (ask.operation, ask.calls_max);
+            let same = asks.first().is_none_or(|first| kind(first) == kind(next));
+            if !(asks.is_empty() || fits && same && asks.len() < next.calls_max) {
                 break;
             }
             (events, results) = (events + count, results + more);
@@ -597,9 +618,12 @@ impl Work {
                         .iter()
                         .for_each(|ask| ask.slot.put(Err(LedgerClientError::Forgotten)));
                 };
-                for (ask, rows) in asks.into_iter().zip(results.iter()) {
-                    ask.slot.put(Ok(rows.to_vec()));
-                }
+                let answered = asks.into_iter().zip(results.iter());
+                self.send_again(
+                    answered
+                        .filter_map(|(ask, rows)| ask.answer(rows))
+                        .collect(),
+                );
             }
             Message::Eviction(eviction) => {
                 // An evicted client id cannot be used again, so the lane gets a new one.

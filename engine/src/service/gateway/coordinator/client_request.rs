@@ -267,7 +267,7 @@ impl Coordinator {
         }
     }
 
-    /// Records the answer to one sub-request, and ends the phase if it was the last one.
+    /// Checks the session's verdict in the answer to one sub-request, and records the answer.
     pub(super) fn part_done(
         &mut self,
         id: u64,
@@ -308,6 +308,19 @@ impl Coordinator {
             in_flight.index = in_flight.index.max(head.index);
             body
         };
+        self.keep_answer(id, part, answer, now, out);
+    }
+
+    /// Records the answer to one sub-request, and ends the phase if it was the last one.
+    pub(super) fn keep_answer(
+        &mut self,
+        id: u64,
+        part: usize,
+        answer: Bytes,
+        now: Time,
+        out: &mut Vec<Effect>,
+    ) {
+        let in_flight = self.in_flight.get_mut(&id).expect("it is under way");
         let bytes = answer.len();
         in_flight.answers[part] = Some(answer);
         in_flight.left -= 1;

@@ -93,7 +93,7 @@ impl Coordinator {
             return;
         }
         if !is_abroad && self.has_to_wait(sub_request, head, &body) {
-            return self.ask_later(head.id, now);
+            return self.wait_or_withdraw(head.id, &body, now, out);
         }
         match head.status {
             Status::Ok => {
