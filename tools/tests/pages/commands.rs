@@ -206,7 +206,7 @@ fn every_command_for_tls_leads_to_a_first_transfer() {
     };
     let steps = [
         "\nADDRESSES=127.0.0.1:4001,",
-        "cert add client",
+        "cert add client payments",
         "--tls tls/node-$n",
         "quorate proxy",
         "lookup_accounts([2])",
