@@ -9,9 +9,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use net::sites::{self, Site};
 use thiserror::Error;
 
-use crate::sites::{self, Site};
 use crate::topology::{Cluster, SITE_ROUND_TRIP_NS, Topology};
 
 const MILLISECOND: f64 = 1e6;

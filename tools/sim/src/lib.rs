@@ -87,7 +87,7 @@ mod scattering;
 pub mod sealed_judges;
 mod seen;
 pub mod shrink;
-pub use net::sites;
+pub mod sites;
 pub mod stack;
 pub mod survey;
 mod told;
