@@ -1,6 +1,7 @@
 //! `quorate export` writes accounts and transfers as Parquet files, from a cluster or its backup.
 
-use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, thread};
@@ -124,7 +125,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
             let (cold_keys, keys) = (arguments.cold_keys.as_deref(), arguments.keys.as_deref());
             let mut backup = Backup {
                 session: Session::with_keys((address, "--from"), cold_keys, keys)?,
-                copies: Vec::new(),
+                copies: BTreeMap::new(),
                 folder: temporary_folder()?,
             };
             start()?.repeat(|run| backup.export(run))?
@@ -183,30 +184,32 @@ impl Run<'_> {
 /// A store, and the groups that have been rebuilt from it.
 struct Backup {
     session: Session,
-    /// The copies that `--follow` keeps for its next update.
-    copies: Vec<GroupCopy>,
+    /// The copies that `--follow` keeps for its next update, by group.
+    copies: BTreeMap<u64, GroupCopy>,
     folder: TempDir,
 }
 
 impl Backup {
     fn export(&mut self, run: &mut Run<'_>) -> Result<(), Failure> {
         let route = self.session.route(None, None, &BTreeSet::new())?;
-        for group in 0..route.groups.len() {
+        for group in 0..route.groups.len() as u64 {
             let dir = self.folder.path().join(group.to_string());
             let refuse = |error| restore::failure(&error, &dir.display().to_string());
-            if self.copies.len() <= group {
-                fs::create_dir_all(&dir).map_err(|error| no_temporary_folder(&error))?;
-                let copy = GroupCopy::open((&route, group as u64), &dir, self.session.has_keys);
-                self.copies.push(copy.map_err(refuse)?);
-            }
-            let copy = &mut self.copies[if run.arguments.follow { group } else { 0 }];
+            let copy = match self.copies.entry(group) {
+                Entry::Occupied(kept) => kept.into_mut(),
+                Entry::Vacant(place) => {
+                    fs::create_dir_all(&dir).map_err(|error| no_temporary_folder(&error))?;
+                    let copy = GroupCopy::open((&route, group), &dir, self.session.has_keys);
+                    place.insert(copy.map_err(refuse)?)
+                }
+            };
             run.bar
                 .set_message(format!("group {group}, which is being rebuilt"));
             let advance = async |store: &_| copy.advance(store, &route, &|_| run.bar.tick()).await;
             self.session.run(advance).map_err(refuse)?;
-            run.update(copy, group as u64)?;
+            run.update(copy, group)?;
             if !run.arguments.follow {
-                self.copies.clear();
+                self.copies.remove(&group);
                 fs::remove_dir_all(&dir).map_err(|error| no_temporary_folder(&error))?;
             }
         }
