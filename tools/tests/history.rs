@@ -116,7 +116,8 @@ impl Run<'_> {
         let found = admin.request(GroupId(0), operation::LOOKUP_TRANSFERS, body);
         assert_eq!(found.expect("a read").len(), ids.len() * 128);
         self.read_back(&mut admin, &ids);
-        self.copies_go(&mut admin, sent);
+        let sent = self.copies_go(&mut admin, sent);
+        self.read_from_store(&mut admin, sent);
         nodes.kill();
         check(self.cold, self.keys, self.folders);
     }
@@ -147,23 +148,6 @@ impl Run<'_> {
             ids.iter().all(|id| found.contains(id)),
             "{ids:?}, {found:?}"
         );
-        let counters: Vec<Value> = self
-            .layout
-            .nodes
-            .iter()
-            .map(|node| status(node.address))
-            .collect();
-        let sum = |name: &str| -> u64 {
-            let of = |status: &Value| status["counters"][name].as_u64().expect("a counter");
-            counters.iter().map(of).sum()
-        };
-        assert!(sum("history_from_store") > 0, "{counters:?}");
-        assert_eq!(sum("history_gaps"), 0);
-        let brought = |status: &Value| status["store"]["downloaded_bytes"].as_u64();
-        assert!(
-            counters.iter().any(|one| brought(one) > Some(0)),
-            "{counters:?}"
-        );
         // `quorate history` also reads the log from its first entry.
         let addresses = addresses_of(self.layout);
         let cluster = CLUSTER.to_string();
@@ -187,13 +171,14 @@ impl Run<'_> {
 
     /// Waits until the nodes have deleted their local copies of all stored segments. It keeps
     /// writing, because a node deletes a copy only after it has applied the receipt for it.
-    fn copies_go(&self, admin: &mut Client, mut sent: u128) {
+    /// Returns the new number of requests that were sent.
+    fn copies_go(&self, admin: &mut Client, mut sent: u128) -> u128 {
         let deadline = SystemClock.now().plus(PATIENCE.as_nanos() as u64);
         loop {
             let upto = stored(self.cold).last().map_or(0, |one| one.1);
             let kept = |dir: &String| sealed(dir).values().any(|last| *last <= upto);
             if !self.folders.iter().any(kept) {
-                return;
+                return sent;
             }
             assert!(
                 SystemClock.now() < deadline,
@@ -203,6 +188,28 @@ impl Run<'_> {
             let moved = admin.request(GroupId(0), operation::CREATE_TRANSFERS, body);
             assert_eq!(moved.expect("acknowledged in the end").len(), 16);
             sent += 1;
+        }
+    }
+
+    /// Reads the first entry until it comes from the store. It keeps writing, because the replica
+    /// that answers may still have that entry in its log.
+    fn read_from_store(&self, admin: &mut Client, sent: u128) {
+        let deadline = SystemClock.now().plus(PATIENCE.as_nanos() as u64);
+        for sent in sent.. {
+            let told = admin.history(GroupId(0), 1).expect("it is kept");
+            assert_eq!(told.entries.first().map(|entry| entry.index), Some(1));
+            let nodes = self.layout.nodes.iter();
+            let reports: Vec<Value> = nodes.map(|node| status(node.address)).collect();
+            let sum = |part: &str, name: &str| -> u64 {
+                let of = |report: &Value| report[part][name].as_u64().expect("a counter");
+                reports.iter().map(of).sum()
+            };
+            assert_eq!(sum("counters", "history_gaps"), 0);
+            if sum("counters", "history_from_store") > 0 && sum("store", "downloaded_bytes") > 0 {
+                return;
+            }
+            assert!(SystemClock.now() < deadline, "{reports:?}");
+            create_transfers(admin, &large_transfers(1 + sent * BATCH, BATCH));
         }
     }
 }
