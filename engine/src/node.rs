@@ -64,6 +64,7 @@ impl Node {
             monitor: None,
             cold_keys: None,
             backup: None,
+            old_history: Default::default(),
         }
     }
 

@@ -236,6 +236,15 @@ impl RequestHead {
 }
 
 impl ReplyHead {
+    /// The `index` of a "busy" reply that [is deferred](Self::is_deferred).
+    pub const DEFERRED: u64 = 1;
+
+    /// Returns whether a write was refused only because one of its events needs old history that is
+    /// not on the node. Other writes would be accepted.
+    pub fn is_deferred(&self) -> bool {
+        (self.status, self.index) == (Status::Busy, Self::DEFERRED)
+    }
+
     /// Returns the head's wire encoding.
     pub fn encode(&self) -> [u8; REQUEST_HEAD_BYTES] {
         zerocopy::transmute!(WireReply {

@@ -242,7 +242,7 @@ fn status_says_what_is_wrong_since_when_and_what_to_do() {
     assert!(raised.expect("the binary runs").success());
     let limits = text(&ask("limits", CLUSTER, address, "text"));
     assert!(
-        limits.starts_with("group 0: 2 of 9 accounts, 0 of 1099511627776 transfers"),
+        limits.starts_with("group 0: 2 of 9 accounts, 0 of 281474976710656 transfers"),
         "{limits}"
     );
     assert!(status("text").status.success());

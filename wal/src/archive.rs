@@ -9,6 +9,8 @@
 //!   from its first piece.
 //! - The caller submits work and polls for completions. The queue is bounded, and work beyond the
 //!   limit is refused (backpressure).
+//! - A file that is *retired* is no longer listed, so that a start takes no longer with millions of
+//!   them. It can still be read and opened under its name.
 //! - Functions whose names end in `now` block on the disk. Use them only before the first turn.
 //!
 //! | implementation | where the files are |
@@ -20,6 +22,7 @@ pub mod encrypting;
 pub mod folder;
 mod leaving;
 pub mod memory;
+pub mod retired;
 mod unchanged;
 
 #[doc(hidden)]
@@ -298,6 +301,38 @@ pub trait Archive {
     /// Starts to read a part of a finished file. Returns false if too many reads are queued or the
     /// part is too large.
     fn read(&mut self, now_ns: u64, name: Name, offset: u64, bytes: usize, token: u64) -> bool;
+
+    /// Acts as [`Archive::read`], but returns fewer bytes if the file ends earlier.
+    fn read_some(
+        &mut self,
+        now_ns: u64,
+        name: Name,
+        offset: u64,
+        bytes: usize,
+        token: u64,
+    ) -> bool {
+        self.read(now_ns, name, offset, bytes, token)
+    }
+
+    /// Starts to retire a finished file, in place of any retired file of that name. No completion
+    /// follows, and the file may be listed again after a crash. The default leaves it listed.
+    fn retire(&mut self, now_ns: u64, name: Name) {
+        let _ = (now_ns, name);
+    }
+
+    /// Retires a file before it returns.
+    ///
+    /// # Errors
+    /// Fails if the file exists and cannot be moved.
+    fn retire_now(&mut self, name: Name) -> Result<(), ArchiveError> {
+        let _ = name;
+        Ok(())
+    }
+
+    /// Starts to remove a retired file. A listed file of that name stays, and no completion follows.
+    fn evict(&mut self, now_ns: u64, name: Name) {
+        let _ = (now_ns, name);
+    }
 
     /// Hints that a mapped file will rarely be read, so that its pages can be evicted from memory.
     fn cool(&mut self, now_ns: u64, name: Name) {

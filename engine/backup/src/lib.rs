@@ -28,6 +28,7 @@ pub mod name;
 
 pub mod object;
 
+pub mod old_history;
 pub mod ownership;
 pub mod replay;
 pub mod retention;

@@ -4,13 +4,15 @@
 //! v2/moments/{hour:07}/{age:020}
 //! v2/{group:016x}/states/{index:020}-{time:020}
 //! v2/{group:016x}/blocks/{index:020}-{hash:32 hex}-{copy}
-//! v2/{group:016x}/chapters/{chapter:020}-{hash:32 hex}-{copy}
+//! v2/{group:016x}/chapters/{file / 65,536:012x}/{file:020}-{part}-{copy}
+//! v2/{group:016x}/volumes/{file / 65,536:012x}/{file:020}-{part}-{copy}
 //! ```
 //!
 //! Stores list names only in ascending order. A moment's name therefore counts backwards in time,
 //! so that one listing finds the newest moment at or before any time.
 
 use cold::name::ContentHash;
+use raft::old_history::INDEX_FILES;
 
 /// The prefix of the names of all moments.
 pub const MOMENTS: &str = "v2/moments/";
@@ -95,14 +97,33 @@ pub enum Owner {
     Chapter(u64),
 }
 
-/// Returns the name of a block. `copy` is 0 unless a damaged object has taken that name.
+/// Returns the prefix of the names of the blocks of the files that index a group's old history.
 #[must_use]
-pub fn block(group: u64, owner: Owner, hash: &ContentHash, copy: u8) -> String {
-    let (prefix, number) = match owner {
-        Owner::Snapshot(index) => (blocks_of(group), index),
-        Owner::Chapter(chapter) => (chapters_of(group), chapter),
+pub fn volumes_of(group: u64) -> String {
+    format!("v2/{group:016x}/volumes/")
+}
+
+/// Returns the name of a block of a snapshot. `copy` is 0 unless a damaged object has taken that
+/// name.
+#[must_use]
+pub fn snapshot_block(group: u64, index: u64, hash: &ContentHash, copy: u8) -> String {
+    format!(
+        "{}{index:020}-{:.32}-{copy}",
+        blocks_of(group),
+        hash.to_string()
+    )
+}
+
+/// Returns the name of a block of a chapter or of another file of old history. Such a file depends
+/// only on the log, so its number is enough to find it. `part` is the block's position in the file.
+#[must_use]
+pub fn history_block(group: u64, file: u64, part: u32, copy: u8) -> String {
+    let prefix = if file < INDEX_FILES {
+        chapters_of(group)
+    } else {
+        volumes_of(group)
     };
-    format!("{prefix}{number:020}-{:.32}-{copy}", hash.to_string())
+    format!("{prefix}{:012x}/{file:020}-{part}-{copy}", file >> 16)
 }
 
 /// Returns the log index in the name of a block of one of this group's snapshots.

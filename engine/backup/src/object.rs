@@ -174,9 +174,18 @@ impl Store {
     /// # Errors
     /// Fails if the store fails.
     pub async fn list_all(&self, prefix: &str) -> Result<Vec<Listed>, ObjectError> {
+        self.list_from(prefix, "").await
+    }
+
+    /// Returns all objects with this prefix whose names sort after `after`.
+    pub(crate) async fn list_from(
+        &self,
+        prefix: &str,
+        after: &str,
+    ) -> Result<Vec<Listed>, ObjectError> {
         let mut all: Vec<Listed> = Vec::new();
         loop {
-            let after = all.last().map_or("", |last| &last.name);
+            let after = all.last().map_or(after, |last| &last.name);
             let (objects, has_more) = self.list(prefix, after).await?;
             let is_last = !has_more || objects.is_empty();
             all.extend(objects);

@@ -9,10 +9,12 @@
 //! - The new cluster's log begins afresh: its state is [`FIRST_ENTRY`]. It inherits neither the
 //!   terms nor the members of the old cluster.
 //! - A chapter is written as soon as it is due, so memory does not grow with the log.
+//! - The old history below the horizon is copied and verified too, unless it is left in the store.
 //! - Chapters and snapshots that an interrupted run has left in the archive are not fetched again.
 
 mod files;
 mod loading;
+mod old_history;
 
 use cold::name::Segment;
 use ledger::instruction::operation::CLOSE_TIME;
@@ -22,9 +24,11 @@ use raft::levels::BACKUP_LEVEL;
 use raft::membership::Membership;
 use raft::state_machine::{Command, StateMachine};
 use sealed::{OwnedEntry, SegmentReader};
+use shard::group::chapter_list::ChapterList;
 use shard::group::entry::{Entry, EntryHead, EntryKind};
 use shard::group::fault::Fault;
 use shard::group::manifest::{FileId, Manifest};
+use shard::manifest::chapter_name;
 use shard::sessions::Sessions;
 use shard::turn::apply::raise;
 use wal::archive::{Archive, ArchiveError};
@@ -84,6 +88,14 @@ pub enum ReplayError {
         group: u64,
         /// The index of the first entry that is missing.
         index: u64,
+    },
+    /// A file of the old history is neither in the backup nor on the disk.
+    #[error("the backup of group {group} has no intact copy of the file {file} of its old history")]
+    OldHistory {
+        /// The group whose history is incomplete.
+        group: u64,
+        /// The file's number, with which the name of its object begins.
+        file: u64,
     },
     /// The replay did not arrive at the state that the cluster had.
     #[error(
@@ -204,6 +216,23 @@ impl<M: Machine> Replay<M> {
         self.machine.as_ref()
     }
 
+    /// Answers a read from the loaded state, with its old history from the archive.
+    ///
+    /// # Errors
+    /// Fails if a file of the old history cannot be read.
+    ///
+    /// # Panics
+    /// Panics if the state has not been loaded.
+    pub async fn query(
+        &mut self,
+        files: &mut Files<'_>,
+        operation: u8,
+        body: &[u8],
+    ) -> Result<Vec<u8>, ReplayError> {
+        let group = self.group;
+        files.query(group, self.loaded(), (operation, body)).await
+    }
+
     /// Returns true if the route's log leads from the current state to `time`.
     fn can_continue(&self, route: &GroupRoute, time: u64) -> bool {
         let base = route.base.map_or(0, |base| base.index);
@@ -245,7 +274,9 @@ impl<M: Machine> Replay<M> {
         }
         self.load_saved(files, machine)?;
         self.time = time;
-        self.apply_log(files, route, false).await
+        self.apply_log(files, route, false).await?;
+        let group = self.group;
+        files.copy_old_history(group, self.loaded()).await
     }
 
     /// Compares the state with the route's mark, unless [`Self::advance`] has done so on the same
@@ -417,8 +448,16 @@ impl<M: Machine> Replay<M> {
         manifest: Manifest,
     ) -> Result<Manifest, ReplayError> {
         self.write_chapters(files).await?;
+        let first = self
+            .loaded()
+            .old_history()
+            .map_or(0, |old| old.first_chapter());
         let image = files.write_snapshot(self.loaded(), manifest.snapshot_name());
         let image = image.await?;
+        for number in self.chapters.listed().0..first {
+            files.archive.retire_now(chapter_name(self.group, number))?;
+        }
+        self.chapters = self.chapters.between(first, u64::MAX);
         Ok(Manifest {
             image,
             digest: self.loaded().digest(),

@@ -18,7 +18,7 @@ pub(crate) const MAGIC: &[u8; 8] = b"QRTSTAT1";
 pub const BLOCK_BYTES: usize = 8 << 20;
 
 /// The number of names under which a block is tried, if damaged objects have taken the first ones.
-const COPIES_MAX: u8 = 4;
+pub(crate) const COPIES_MAX: u8 = 4;
 
 /// One row of the table of blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
@@ -30,6 +30,8 @@ pub struct Block {
     pub bytes: u32,
     /// The bytes of the object's content. If they are fewer than `bytes`, it is an LZ4 block.
     pub stored_bytes: u32,
+    /// The block's position in its file, counted from 0.
+    pub part: u32,
     /// The last part of the object's name.
     pub copy: u8,
 }
@@ -66,14 +68,17 @@ pub struct State {
     pub chapters_locked_until: u64,
     /// The snapshot.
     pub snapshot: File,
-    /// The chapters, from number 0 on.
+    /// The number of the first chapter that the snapshot needs. The store has the earlier ones as
+    /// old history.
+    pub first_chapter: u64,
+    /// The chapters, from `first_chapter` on.
     pub chapters: Vec<File>,
 }
 
 // The format depends on the workspace's rkyv features: little-endian, unaligned, 32-bit pointers.
-const _: () = assert!(size_of::<ArchivedBlock>() == 41, "the archive's layout");
+const _: () = assert!(size_of::<ArchivedBlock>() == 45, "the archive's layout");
 const _: () = assert!(size_of::<ArchivedFile>() == 32, "the archive's layout");
-const _: () = assert!(size_of::<ArchivedState>() == 104, "the archive's layout");
+const _: () = assert!(size_of::<ArchivedState>() == 112, "the archive's layout");
 const _: () = assert!(align_of::<ArchivedState>() == 1, "the archive's layout");
 
 impl State {
@@ -99,7 +104,10 @@ impl State {
             sizes.clone().all(|bytes| bytes as usize <= BLOCK_BYTES)
                 && file.bytes == sizes.map(u64::from).sum::<u64>()
         };
-        (adds_up(&state.snapshot) && state.chapters.iter().all(adds_up)).then_some(state)
+        (state.first_chapter < 1 << 62
+            && adds_up(&state.snapshot)
+            && state.chapters.iter().all(adds_up))
+        .then_some(state)
     }
 
     /// Stores the state's object and reads it back. All its blocks must be in the store.
@@ -160,7 +168,7 @@ impl Block {
     pub async fn put(
         store: &Store,
         group: u64,
-        owner: Owner,
+        (owner, part): (Owner, u32),
         bytes: &[u8],
     ) -> Result<Self, ObjectError> {
         let compressed = matches!(owner, Owner::Snapshot(_)).then(|| lz4_flex::compress(bytes));
@@ -171,6 +179,7 @@ impl Block {
             hash: hash.0,
             bytes: bytes.len() as u32,
             stored_bytes: content.len() as u32,
+            part,
             copy: 0,
         };
         loop {
@@ -184,7 +193,12 @@ impl Block {
     /// Returns the name of the block's object.
     #[must_use]
     pub fn object(&self, group: u64, owner: Owner) -> String {
-        name::block(group, owner, &ContentHash(self.hash), self.copy)
+        match owner {
+            Owner::Snapshot(index) => {
+                name::snapshot_block(group, index, &ContentHash(self.hash), self.copy)
+            }
+            Owner::Chapter(file) => name::history_block(group, file, self.part, self.copy),
+        }
     }
 
     /// Returns the verified bytes of the file that the block holds.
@@ -217,7 +231,9 @@ impl ArchivedState {
     /// Returns all blocks of the snapshot and of the chapters, each with its file.
     pub fn blocks(&self) -> impl Iterator<Item = (Owner, Block)> {
         let snapshot = (Owner::Snapshot(self.index.to_native()), &self.snapshot);
-        let chapters = (0..).map(Owner::Chapter).zip(self.chapters.iter());
+        let chapters = (self.first_chapter.to_native()..)
+            .map(Owner::Chapter)
+            .zip(self.chapters.iter());
         let files = [snapshot].into_iter().chain(chapters);
         files.flat_map(|(owner, file)| file.rows().map(move |block| (owner, block)))
     }

@@ -9,6 +9,7 @@
 //! - Segments go before states in every turn, and states keep only a few requests in flight.
 //! - A group's chores run after its retention, which says how much of the log may expire.
 
+mod old_history;
 mod procedures;
 mod sides;
 mod survey;
@@ -31,8 +32,10 @@ use sealed::SegmentReader;
 use shard::history::offload::{LookupOutcome, LookupResult, StoreCounts, Upload, UploadResult};
 use shard::history::orders::Event;
 
+use self::old_history::{OLD_READ_ATTEMPTS, OLD_READS_AT_ONCE, OLD_UPLOADS_AT_ONCE, PreviousStore};
 use self::procedures::Queue;
 use self::sides::Side;
+use crate::old_history::PartReader;
 use crate::runner::Runner;
 use crate::state::File;
 use crate::uploads::Files;
@@ -93,6 +96,7 @@ pub enum Answer {
 enum Work {
     Survey,
     Segment,
+    OldHistory,
     State,
 }
 
@@ -120,6 +124,10 @@ pub struct Uploader<S> {
     surveys: Queue,
     states: Queue,
     retentions: Queue,
+    old_reads: Queue,
+    old_uploads: Queue,
+    old_reader: PartReader,
+    previous: Option<PreviousStore<S>>,
     groups: BTreeMap<u64, Group>,
     /// The uploads and lookups that wait for room in the scheduler. The cores limit their number.
     uploads: VecDeque<SegmentUpload>,
@@ -135,6 +143,8 @@ pub struct Uploader<S> {
     last_error: String,
     failed: u64,
     retentions_failed: u64,
+    /// The bytes of old history that were read.
+    old_bytes: u64,
     /// The Unix time in seconds of the last turn.
     second: u64,
     /// True if there is work that the last turn did not see.
@@ -147,12 +157,17 @@ impl<S: ObjectStore> Uploader<S> {
     pub fn new(objects: S, settings: Settings) -> Self {
         let [for_segments, for_procedures] = Side::pair(objects);
         let tier = Tier::new(for_segments, settings.is_encrypted, settings.transfer_bytes);
+        let runner = Runner::new(for_procedures, settings.is_encrypted);
         let offloads = Offloads::new(tier, settings.policy).with_resumes(settings.resumes);
         Self {
             chores_every: settings.plan.every,
             grace: settings.plan.grace,
             scheduler: Scheduler::new(offloads, settings.cache_bytes, settings.plan),
-            runner: Runner::new(for_procedures, settings.is_encrypted),
+            old_reads: Queue::new(OLD_READS_AT_ONCE),
+            old_uploads: Queue::new(OLD_UPLOADS_AT_ONCE),
+            old_reader: PartReader::new(runner.store().with_attempts(OLD_READ_ATTEMPTS)),
+            previous: None,
+            runner,
             files: Files::default(),
             policy: settings.policy,
             page_sizes: settings.page_sizes,
@@ -171,6 +186,7 @@ impl<S: ObjectStore> Uploader<S> {
             last_error: String::new(),
             failed: 0,
             retentions_failed: 0,
+            old_bytes: 0,
             second: 0,
             is_ready: false,
         }
@@ -251,6 +267,7 @@ impl<S: ObjectStore> Uploader<S> {
             self.found(token, answer);
         }
         self.run_procedures(now, wall);
+        self.read_previous(now, wall);
         let second = self.second;
         self.refusals
             .retain(|_, (at, _)| second < *at + REFUSED_FOR);
@@ -310,9 +327,16 @@ impl<S: ObjectStore> Uploader<S> {
         if self.is_ready || tier.is_ready() || tier.store().has_answers() {
             return Some(now);
         }
-        let queues = [&self.surveys, &self.states, &self.retentions];
+        let queues = [
+            &self.surveys,
+            &self.states,
+            &self.retentions,
+            &self.old_reads,
+            &self.old_uploads,
+        ];
         let is_idle = self.scheduler.is_idle()
             && queues.into_iter().all(Queue::is_empty)
+            && self.previous.as_ref().is_none_or(PreviousStore::is_idle)
             && self.uploads.is_empty()
             && self.questions.is_empty();
         (!is_idle).then_some(now + PATIENCE_NS)
@@ -351,7 +375,7 @@ impl<S: ObjectStore> Uploader<S> {
             repeated: tier.repeated,
             failed: tier.failed + self.failed,
             uploaded_bytes: tier.uploaded_bytes + procedures.created_bytes,
-            downloaded_bytes: tier.downloaded_bytes,
+            downloaded_bytes: tier.downloaded_bytes + self.old_bytes,
             cache_hits: counts.reader.hits,
             cache_misses: counts.reader.misses,
             cache_bytes: counts.cached_bytes,

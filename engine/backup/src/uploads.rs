@@ -10,12 +10,14 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use cold::offload::Policy;
 use ledger::limits::{EVENTS_MAX, LANES_MAX};
+use shard::group::chapter_list::ChapterList;
 use shard::group::manifest::{FileId, Manifest};
 use wal::archive::{FileKind, Name, PIECE_BYTES_MAX};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::error::ObjectError;
 use crate::name::{self, Owner, StateName};
+use crate::old_history;
 use crate::runner::{InOrder, Port, Store};
 use crate::state::{self, BLOCK_BYTES, Block, File, State, StoredState};
 
@@ -91,14 +93,17 @@ pub async fn store_state(
         return Ok(lock_state(store, newest, policy).await?);
     }
     let (mut shared, locked_until) = chapters_of(store, newest).await?;
-    let listed = store.list_all(&name::chapters_of(group)).await?;
+    let first_chapter = manifest.chapters.listed().0;
+    let mut before = name::history_block(group, first_chapter, 0, 0);
+    before.pop();
+    let listed = store.list_from(&name::chapters_of(group), &before).await?;
     let listed = BTreeMap::from_iter(listed.into_iter().map(|one| (one.name, one.bytes)));
     let is_usable = |number: &u64, file: &mut File| {
         let is_listed = |block: &Block| {
             let bytes = listed.get(&block.object(group, Owner::Chapter(*number)));
             bytes.is_some_and(|bytes| *bytes > block.stored_bytes.into())
         };
-        let own = manifest.chapters.get(*number as usize);
+        let own = manifest.chapters.chapter(*number);
         own.is_some_and(|own| (own.length, own.hash) == (file.bytes, file.hash))
             && file.blocks.iter().all(is_listed)
     };
@@ -117,6 +122,7 @@ pub async fn store_state(
         term: manifest.last.term.0,
         time: upload.time.saturating_add(LEAD_NS_MAX),
         digest: manifest.digest,
+        first_chapter,
         ..State::default()
     };
     store_files(store, files, &lacking, |owner, file| match owner {
@@ -152,7 +158,10 @@ async fn chapters_of(
         blocks: file.rows().collect(),
     });
     let until = state.chapters_locked_until.to_native();
-    Ok(((0..).zip(chapters).collect(), until))
+    Ok((
+        (state.first_chapter.to_native()..).zip(chapters).collect(),
+        until,
+    ))
 }
 
 const fn owner_of(name: Name) -> Owner {
@@ -214,7 +223,13 @@ async fn store_block(
     if bytes.len() != length {
         return Err(UploadError::File(name));
     }
-    let block = Block::put(store, name.group, owner_of(name), &bytes).await?;
+    let block = Block::put(
+        store,
+        name.group,
+        (owner_of(name), (offset / BLOCK_BYTES as u64) as u32),
+        &bytes,
+    )
+    .await?;
     Ok((block, bytes))
 }
 
@@ -248,7 +263,10 @@ async fn lock_blocks(
         false => chapters_until,
     };
     let state = &*state;
-    let chapters = (0..).zip(&state.chapters);
+    if locks_all && state.first_chapter > 0 {
+        old_history::lock(store, state.group, state.chapters_locked_until).await?;
+    }
+    let chapters = (state.first_chapter..).zip(&state.chapters);
     let chapters = chapters.filter(|(number, _)| locks_all || new.contains_key(number));
     let files = chapters
         .map(|(number, file)| (Owner::Chapter(number), file, state.chapters_locked_until))

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use cold::store::Listed;
+
 use crate::catalog::moments::page;
 use crate::error::ObjectError;
 use crate::moment::StoredMoment;
@@ -85,12 +87,14 @@ impl<'a> Verification<'a> {
         Ok(())
     }
 
-    /// Checks all states of a group, and the blocks that they name.
+    /// Checks all states of a group, the blocks that they name, and the checksums of its old
+    /// history. Only a replay finds out whether that is complete.
     ///
     /// # Errors
     /// Fails if the store or the key provider fails.
     pub async fn check_group(&mut self, group: u64) -> Result<(), ObjectError> {
         let (store, mut seen, mut lacks_keys) = (self.store, BTreeSet::new(), false);
+        let mut first_chapter = 0;
         for state in state::list(store, group).await? {
             let result = match StoredState::get(store, state).await {
                 Err(ObjectError::Missing(_)) => continue,
@@ -99,16 +103,32 @@ impl<'a> Verification<'a> {
                     store.check_without_keys(&state.object()).await
                 }
                 Err(error) => Err(error),
-                Ok(stored) => self.check_blocks(state, &stored, &mut seen).await,
+                Ok(stored) => {
+                    first_chapter = first_chapter.max(stored.archive().first_chapter.to_native());
+                    self.check_blocks(state, &stored, &mut seen).await
+                }
             };
             self.states += 1;
             self.note(result)?;
         }
-        if !lacks_keys {
-            return Ok(());
+        if lacks_keys {
+            let blocks = store.list_all(&name::blocks_of(group)).await?;
+            self.check_listed(&blocks, &seen).await?;
         }
-        let mut blocks = store.list_all(&name::blocks_of(group)).await?;
-        blocks.extend(store.list_all(&name::chapters_of(group)).await?);
+        if lacks_keys || first_chapter > 0 {
+            let check = async |blocks: &[Listed]| self.check_listed(blocks, &seen).await;
+            crate::old_history::each_page(store, group, check).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks the blocks among these whose names are not in `seen`.
+    async fn check_listed(
+        &mut self,
+        blocks: &[Listed],
+        seen: &BTreeSet<String>,
+    ) -> Result<(), ObjectError> {
+        let store = self.store;
         let blocks = blocks.iter().filter(|block| !seen.contains(&block.name));
         let checks = blocks.map(|block| store.check_without_keys(&block.name));
         let mut checks = InOrder::new(checks, BLOCKS_AT_ONCE);

@@ -121,7 +121,7 @@ impl History {
         (state.group, state.index, state.time) = (group, self.last[group as usize], self.wall);
         let mut file = |owner| {
             let mut file = File::default();
-            let block = self.run(async |store| Block::put(store, group, owner, b"rows").await);
+            let block = self.run(async |store| Block::put(store, group, (owner, 0), b"rows").await);
             (file.bytes, file.blocks) = (4, vec![block.unwrap()]);
             file
         };

@@ -48,18 +48,18 @@ fn the_archives_have_the_documented_layout() {
         (7, EPOCH)
     );
     assert_eq!(content[72 + 36..], list(-100, 2));
-    let (state, root) = (state(), 8 + 2 * 41 + 32);
+    let (state, root) = (state(), 8 + 2 * 45 + 32);
     let content = state.encode();
     assert_eq!(
         (&content[..8], content.len()),
-        (&b"QRTSTAT1"[..], root + 104)
+        (&b"QRTSTAT1"[..], root + 112)
     );
     assert_eq!(content[8..40], state.snapshot.blocks[0].hash);
     let fields = [16, 32, 64].map(|at| number(&content, root + at));
     assert_eq!(fields, [9, state.time, 4]);
     assert_eq!(
         content[root + 88..],
-        [list(-202, 1), list(-128, 1)].concat()
+        [list(-210, 1), vec![0; 8], list(-136, 1)].concat()
     );
 }
 
@@ -71,8 +71,8 @@ fn a_state_and_its_blocks_are_read_back_and_the_store_sees_none_of_their_bytes()
         let mut state = State::default();
         (state.group, state.index, state.time) = (3, 9, EPOCH);
         state.snapshot.bytes = file.len() as u64;
-        for part in file.chunks(6_000) {
-            let block = Block::put(&store, 3, owner, part).await.unwrap();
+        for (part, bytes) in (0..).zip(file.chunks(6_000)) {
+            let block = Block::put(&store, 3, (owner, part), bytes).await.unwrap();
             assert!(block.stored_bytes < block.bytes);
             state.snapshot.blocks.push(block);
         }
@@ -97,12 +97,12 @@ fn a_state_and_its_blocks_are_read_back_and_the_store_sees_none_of_their_bytes()
 fn a_damaged_block_is_reported_and_stored_again_under_another_name() {
     let mut runner = encrypted();
     let (store, owner) = (runner.store(), Owner::Chapter(0));
-    let first = finish(&mut runner, Block::put(&store, 0, owner, b"rows")).unwrap();
+    let first = finish(&mut runner, Block::put(&store, 0, (owner, 0), b"rows")).unwrap();
     let flip = |object: &mut Vec<u8>| *object.last_mut().unwrap() ^= 1;
     runner.objects().damage(&first.object(0, owner), flip);
     let read = finish(&mut runner, first.get(&store, 0, owner));
     assert!(matches!(read, Err(ObjectError::Damaged { .. })), "{read:?}");
-    let second = finish(&mut runner, Block::put(&store, 0, owner, b"rows")).unwrap();
+    let second = finish(&mut runner, Block::put(&store, 0, (owner, 0), b"rows")).unwrap();
     assert_eq!(second.copy, 1);
     let read = finish(&mut runner, second.get(&store, 0, owner));
     assert_eq!(read.unwrap(), b"rows");
@@ -144,7 +144,7 @@ proptest! {
     #[test]
     fn a_name_has_one_meaning(time: u64, index: u64, at: prop::sample::Index, other in "[-+/0-9é]?") {
         let state = StateName::new(1, index, time);
-        let block = name::block(1, Owner::Snapshot(index), &ContentHash([7; 32]), 0);
+        let block = name::snapshot_block(1, index, &ContentHash([7; 32]), 0);
         prop_assert_eq!(name::time_of_moment(&name::moment(time)), Some(time));
         prop_assert_eq!(StateName::parse(1, &state.object()), Some(state));
         prop_assert_eq!(name::index_of_block(1, &block), Some(index));

@@ -201,10 +201,10 @@ impl Cluster {
         let mut file = |owner, bytes: &[u8]| {
             let (mut file, id) = (File::default(), FileId::of(bytes));
             (file.bytes, file.hash) = (id.length, id.hash);
-            for part in bytes.chunks(bytes.len() / 2 + 1) {
+            for (part, bytes) in (0..).zip(bytes.chunks(bytes.len() / 2 + 1)) {
                 let put = self
                     .history
-                    .run(async |store| Block::put(store, 0, owner, part).await);
+                    .run(async |store| Block::put(store, 0, (owner, part), bytes).await);
                 file.blocks.push(put.unwrap());
             }
             file

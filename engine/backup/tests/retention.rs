@@ -185,7 +185,7 @@ fn blocks_without_a_state_go_after_the_grace_period_unless_an_upload_may_continu
     };
     let owner = Owner::Snapshot(kept.index);
     history
-        .run(async |store| Block::put(store, 0, owner, b"stray").await)
+        .run(async |store| Block::put(store, 0, (owner, 0), b"stray").await)
         .unwrap();
     history.step(HOUR);
     let unfinished = history.blocks(0);

@@ -48,6 +48,7 @@ use crate::chapter::find_blocks::{Field, Key};
 use crate::chapter::hash_index::{HashIndex, Shape};
 use crate::chapter::packed_rows::PackedRows;
 use crate::records::limits::{CHAPTER_ROW_BITS, EVENT_ROWS_MAX, FANOUT_BITS, PART, PARTS, TIERS};
+use crate::records::transfer::TransferFlags;
 
 /// The first bytes of a footer.
 pub(crate) const MAGIC: [u8; 8] = *b"QLCHAPTR";
@@ -238,9 +239,7 @@ impl Chapter {
 
     /// Verifies the checksum of the content, and checks that all rows and balances can be decoded.
     pub(crate) fn check_content(&self) -> Result<(), RestoreError> {
-        let all = self.bytes.bytes();
-        let content = &all[..all.len() - FOOTER_BYTES];
-        if xxh3_128(content) != self.footer.content.get() {
+        if !self.has_its_content() {
             return Err(RestoreError::Malformed(0));
         }
         if self.footer.tier.get() > 0 {
@@ -255,6 +254,31 @@ impl Chapter {
         } else {
             Err(RestoreError::Malformed(self.sections[1].start as u64))
         }
+    }
+
+    /// Returns whether the content matches its checksum.
+    pub(crate) fn has_its_content(&self) -> bool {
+        let all = self.bytes();
+        xxh3_128(&all[..all.len() - FOOTER_BYTES]) == self.footer.content.get()
+    }
+
+    /// Returns whether the file still ends with the footer that it had when it was opened.
+    pub(crate) fn has_its_footer(&self) -> bool {
+        self.bytes().ends_with(self.footer.as_bytes())
+    }
+
+    /// Returns the whole file.
+    pub(crate) fn bytes(&self) -> &[u8] {
+        self.bytes.bytes()
+    }
+
+    /// Returns false if no row in the block with the row at index `place` has any of these flags.
+    pub(crate) fn block_may_have(&self, place: usize, flags: TransferFlags) -> bool {
+        let block = self
+            .is_packed
+            .then(|| self.packed().block(place / rows::BLOCK_ROWS));
+        let bits = block.flatten().map(|block| block.possible_bits());
+        bits.is_none_or(|bits| EventRow::of_bytes(bits).has(flags))
     }
 
     pub(crate) fn name(&self) -> Name {

@@ -12,16 +12,19 @@
 //!   commands out of the log, but a replica must not stop if one gets in anyway.
 
 mod marks;
+mod old_history;
 mod reads;
+mod recall;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 
 use raft::ids::Index;
+use raft::old_history::{OldHistory, Recall};
 use raft::sender::Sender;
 use raft::state_machine::{
-    Admission, BackupMark, ChapterBytes, ChapterWork, Command, Handover, QueryCost, QuerySlice,
-    Refusal, RestoreError, StateMachine, TableFill,
+    Admission, BackupMark, ChapterBytes, ChapterWork, Command, Handover, QueryCost, QueryProgress,
+    QuerySlice, Refusal, RestoreError, StateMachine, TableFill,
 };
 use rows::widest;
 use zerocopy::{FromBytes, IntoBytes};
@@ -46,8 +49,9 @@ use crate::persist::snapshot::{Clock, Snapshot};
 use crate::query::audit::{Audit, Totals};
 use crate::records::account::Account;
 use crate::records::limits::{
-    AHEAD_MAX, BACKUP_LEVEL, COMMAND_TIME_MAX, CREDIT_LIMITS_LEVEL, LANES_LEVEL, LONG_BOOKS_LEVEL,
-    Limits, LimitsError, PACKING_LEVEL, SAFE_RETRIES_LEVEL, SPARSE_LEVEL, TRANSACTIONS_LEVEL,
+    AHEAD_MAX, BACKUP_LEVEL, COMMAND_TIME_MAX, CREDIT_LIMITS_LEVEL, HORIZON_LEVEL, LANES_LEVEL,
+    LONG_BOOKS_LEVEL, Limits, LimitsError, PACKING_LEVEL, SAFE_RETRIES_LEVEL, SPARSE_LEVEL,
+    TRANSACTIONS_LEVEL,
 };
 use crate::records::mark::Marks;
 use crate::records::mutants::{Mutant, is_planted};
@@ -55,7 +59,10 @@ use crate::records::transaction::{Answer, Context, Reserve, State, addresses_a_g
 use crate::records::transfer::Transfer;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
+use crate::tables::horizon::Horizon;
 use crate::tables::lane::{Lane, Timestamps};
+use crate::volumes::PageCache;
+use crate::volumes::keeper::Keeper;
 
 /// The ledger of one group. Each replica of the group has its own instance, which its shard owns.
 pub struct Ledger {
@@ -89,6 +96,12 @@ pub struct Ledger {
     /// The limits to which the tables grow automatically; see [`Self::grow_to`].
     growth: Option<TableRows>,
     marks: Marks,
+    /// The cache that the owner has provided for old history.
+    cache: Option<PageCache>,
+    /// It exists once the first volume is due.
+    keeper: Option<Keeper>,
+    /// The highest horizon that the owner has seen in entries that were not applied yet.
+    expected: Horizon,
 }
 
 impl Ledger {
@@ -137,6 +150,9 @@ impl Ledger {
             prefaulted: None,
             growth: None,
             marks: Marks::default(),
+            cache: None,
+            keeper: None,
+            expected: Horizon::default(),
         }
     }
 
@@ -172,11 +188,13 @@ impl Ledger {
         Some(self.books.accounts.row(row).to_wire())
     }
 
-    /// Returns the transfer with this id.
+    /// Returns the transfer with this id. In a group that has a horizon, an older transfer is found
+    /// only through `query_slice`, which can wait for its pages.
     #[must_use]
     pub fn transfer(&self, id: u128) -> Option<Transfer> {
-        let row = self.books.transfers.find_transfer(id)?;
-        Some(self.books.transfers.row(row))
+        let mut reply = Vec::new();
+        self.query(operation::LOOKUP_TRANSFERS, &id.to_le_bytes(), &mut reply);
+        Transfer::read_from_bytes(&reply).ok()
     }
 
     /// Returns the sums of all balances for each ledger. This scans every account.
@@ -409,6 +427,7 @@ impl Ledger {
     /// Resets the ledger to the empty state, and keeps only its configuration.
     fn clear(&mut self) {
         let (source, prefaulted) = (self.source.take(), self.prefaulted.take());
+        let cache = self.cache.take();
         *self = Self {
             own_lane: self.own_lane,
             growth: self.growth,
@@ -419,6 +438,9 @@ impl Ledger {
         }
         if let Some(prefaulted) = prefaulted {
             self.draw_transfers_from(prefaulted);
+        }
+        if let Some(cache) = cache {
+            self.read_through(cache);
         }
     }
 
@@ -579,7 +601,7 @@ impl StateMachine for Ledger {
         match Request::parse(command.operation, command.payload) {
             Ok(Request::Write(request)) => self.write_and_note(&request, command, reply),
             Ok(Request::Read(request)) => self.read(&request, command.payload, reply),
-            Err(_) => {}
+            Err(_) => self.apply_own(command.operation, command.payload),
         }
     }
 
@@ -616,6 +638,9 @@ impl StateMachine for Ledger {
         }
         if level >= SPARSE_LEVEL && transfers.rows().sparse_from().is_none() {
             transfers.thin_out_from(finished.middle());
+        }
+        if level >= HORIZON_LEVEL {
+            transfers.raise_ceiling();
         }
     }
 
@@ -848,6 +873,18 @@ impl StateMachine for Ledger {
     fn reads_again(&self, chapter: u64) -> bool {
         let chapter_set = self.books.transfers.rows().chapter_set();
         chapter_set.shape().joins_later(chapter)
+    }
+
+    fn old_history(&self) -> Option<&dyn OldHistory> {
+        self.has_volumes().then_some(self)
+    }
+
+    fn old_history_mut(&mut self) -> Option<&mut dyn OldHistory> {
+        self.has_volumes().then_some(self)
+    }
+
+    fn recall(&mut self, operation: u8, payload: &[u8], progress: &mut QueryProgress) -> Recall {
+        self.recall_rows(operation, payload, progress)
     }
 
     fn chapters(&self) -> u64 {

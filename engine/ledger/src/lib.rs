@@ -13,8 +13,8 @@
 //!   status.
 //! - An invalid event gets a status in the reply, and never causes an error or a panic.
 //!
-//! Each folder imports only from those before it: `records`, `memory`, `chapter`, `tables`,
-//! `execute`, `query`, `persist`. The table of operations and the state machine are on top.
+//! Each folder imports only from those before it: `records`, `memory`, `chapter`, `volumes`,
+//! `tables`, `execute`, `query`, `persist`. The table of operations and the state machine are on top.
 
 pub mod chapter;
 mod execute;
@@ -30,6 +30,7 @@ mod query;
 mod records;
 mod seen;
 mod tables;
+mod volumes;
 
 pub use crate::execute::{capacity, imported};
 pub use crate::memory::id_index;
@@ -42,7 +43,9 @@ pub use crate::records::{
     account, change, credit_limit, filter, limits, payment, period, selection, status, transaction,
     transfer,
 };
+pub use crate::tables::horizon::{MOVE_HORIZON, RECALL};
 pub use crate::tables::partners;
+pub use crate::volumes::PageCache;
 
 #[doc(hidden)]
 #[allow(deprecated, reason = "for programs that use former names")]

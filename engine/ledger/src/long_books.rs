@@ -1,4 +1,4 @@
-//! Tests that a ledger which passes 2^32 rows gives the same replies as a ledger that starts empty.
+//! Tests that a ledger which passes 2^32 rows, or nears 2^48, gives the same replies as a ledger that starts empty.
 //!
 //! The large ledger is restored from a synthetic snapshot whose chapters contain only footers.
 
@@ -14,14 +14,15 @@ use crate::chapter::{CHAPTER_VERSION, Footer, MAGIC, Section};
 use crate::instruction::operation;
 use crate::ledger::Ledger;
 use crate::operations::records::*;
-use crate::persist::snapshot::{End, FrameHead, Head, frame_checksum};
+use crate::persist::snapshot::{self, End, FrameHead, Head, HorizonFrame, frame_checksum};
 use crate::records::account::AccountFlags;
-use crate::records::limits::{LONG_BOOKS_LEVEL, Limits, TRANSFERS_MAX_UNSAID};
+use crate::records::limits::{
+    HORIZON_LEVEL, LONG_BOOKS_LEVEL, Limits, TRANSFERS_MAX_UNSAID, TRANSFERS_MAX_WITH_HORIZON,
+};
 use crate::records::transfer::TransferFlags;
 use crate::tables::digest::Digest;
 
 const ROW_BITS: u32 = 16;
-const OLD_ROWS: u64 = (1 << 32) - (1 << ROW_BITS);
 const BATCH: u64 = 4_000;
 const SECOND: u64 = 1_000_000_000;
 
@@ -46,11 +47,12 @@ fn snapshot(ledger: &mut Ledger) -> Vec<u8> {
     bytes
 }
 
-fn restored(snapshot: &[u8], chapters: &[Arc<Vec<u8>>]) -> Ledger {
+/// Restores a ledger from a snapshot and the chapters from the number `first` on.
+fn restored(snapshot: &[u8], first: u64, chapters: &[Arc<Vec<u8>>]) -> Ledger {
     let mut ledger = new();
     ledger.begin_restore();
     ledger.restore_piece(snapshot).expect("a whole snapshot");
-    for (number, bytes) in (0..).zip(chapters) {
+    for (number, bytes) in (first..).zip(chapters) {
         let attached = ledger.attach_unchanged(number, Arc::clone(bytes) as _);
         attached.expect("a sound footer");
     }
@@ -58,11 +60,11 @@ fn restored(snapshot: &[u8], chapters: &[Arc<Vec<u8>>]) -> Ledger {
     ledger
 }
 
-/// Returns stub chapters for [`OLD_ROWS`] rows, and the checksum of the last one.
-fn old_chapters() -> (Vec<Arc<Vec<u8>>>, U128) {
-    let (mut shape, mut previous) = (Shape::empty(Some(0)), U128::ZERO);
-    let count = shape.finished(OLD_ROWS as usize, Some(ROW_BITS)).count();
-    let chapters = (0..count).map(|_| {
+/// Returns the stub chapters that follow `shape` up to `rows`, and the checksum of the last one.
+fn old_chapters(mut shape: Shape, rows: u64) -> (Vec<Arc<Vec<u8>>>, U128) {
+    let mut previous = U128::ZERO;
+    let count = shape.count()..shape.finished(rows as usize, Some(ROW_BITS)).count();
+    let chapters = count.map(|_| {
         let name = shape.next();
         shape.add(name);
         let end = if name.tier == 0 {
@@ -90,19 +92,37 @@ fn old_chapters() -> (Vec<Arc<Vec<u8>>>, U128) {
 }
 
 /// Returns the snapshot of an empty ledger, patched so that it refers to the stub chapters.
-fn old_snapshot(chapters: usize, chain: U128) -> Vec<u8> {
-    let mut bytes = snapshot(&mut raised());
-    let (frame, rest) = FrameHead::mut_from_prefix(&mut bytes).expect("a frame");
-    let (head, rest) = Head::mut_from_prefix(rest).expect("the head");
-    (head.rows, head.transfers) = (OLD_ROWS.into(), OLD_ROWS.into());
-    head.chapters = (chapters as u64).into();
-    frame.checksum = frame_checksum(0, frame.section.get(), head.as_bytes()).into();
-    let (rest, end) = End::mut_from_suffix(rest).expect("the end");
-    let (_, frame) = FrameHead::mut_from_suffix(rest).expect("a frame");
-    end.chain = chain;
-    end.digest = Digest::default().value(&[0, 0, OLD_ROWS, 0, 0]).into();
-    frame.checksum = frame_checksum(end.frames.get(), frame.section.get(), end.as_bytes()).into();
-    bytes
+fn old_snapshot(
+    rows: u64,
+    (chapters, chain): (u64, U128),
+    horizon: Option<HorizonFrame>,
+) -> Vec<u8> {
+    let mut empty = raised();
+    empty.raise(horizon.map_or(0, |_| HORIZON_LEVEL));
+    let (bytes, mut frames) = (snapshot(&mut empty), Vec::new());
+    let mut rest = &bytes[..];
+    while let Ok((frame, after)) = FrameHead::read_from_prefix(rest) {
+        let (elements, after) = after.split_at(frame.bytes.get() as usize);
+        frames.push((frame.section.get(), elements.to_vec()));
+        rest = after;
+    }
+    let horizon = horizon.map(|it| (snapshot::Section::Horizon as u32, it.as_bytes().to_vec()));
+    frames.splice(2..2, horizon);
+    let head = Head::mut_from_bytes(&mut frames[0].1).expect("the head");
+    (head.rows, head.transfers, head.chapters) = (rows.into(), rows.into(), chapters.into());
+    let last = frames.len() - 1;
+    let end = End::mut_from_bytes(&mut frames[last].1).expect("the end");
+    (end.chain, end.frames) = (chain, (last as u64).into());
+    end.digest = Digest::default().value(&[0, 0, rows, 0, 0]).into();
+    let sealed = (0..).zip(frames).flat_map(|(number, (section, elements))| {
+        let frame = FrameHead {
+            bytes: (elements.len() as u32).into(),
+            section: section.into(),
+            checksum: frame_checksum(number, section, &elements).into(),
+        };
+        [frame.as_bytes(), &elements].concat()
+    });
+    sealed.collect()
 }
 
 /// Returns the id of the nth transfer. Two out of three ids increase, and the third is
@@ -207,11 +227,27 @@ fn read(both: &mut [Ledger; 2], since: u64) {
 
 #[test]
 fn a_group_goes_on_beyond_four_billion_rows() {
-    let (mut chapters, chain) = old_chapters();
-    let mut both = [
-        restored(&old_snapshot(chapters.len(), chain), &chapters),
-        raised(),
-    ];
+    go_on(Shape::empty(Some(0)), (1 << 32) - (1 << ROW_BITS), None);
+}
+
+#[test]
+fn a_group_with_a_horizon_holds_2_to_the_48_rows() {
+    let first_row = TRANSFERS_MAX_WITH_HORIZON as u64 - (8 << ROW_BITS);
+    let (mut horizon, mut shape) = (HorizonFrame::new_zeroed(), Shape::empty(Some(0)));
+    (horizon.horizon.rows, horizon.first_row) = (first_row.into(), first_row.into());
+    shape.indexed = 0;
+    let rows = first_row + (1 << ROW_BITS);
+    go_on(shape.after(first_row >> ROW_BITS), rows, Some(horizon));
+}
+
+/// Compares a ledger that has `rows` rows, and the chapters after `shape`, with an empty one.
+fn go_on(shape: Shape, rows: u64, horizon: Option<HorizonFrame>) {
+    let ((mut chapters, chain), first) = (old_chapters(shape, rows), shape.count());
+    let old = old_snapshot(rows, (first + chapters.len() as u64, chain), horizon);
+    let mut both = [restored(&old, first, &chapters), raised()];
+    for ledger in both.iter_mut().filter(|_| horizon.is_some()) {
+        ledger.raise(HORIZON_LEVEL);
+    }
     let accounts = [1, 2].map(|id| Account {
         id: id.into(),
         ledger: 1.into(),
@@ -257,12 +293,12 @@ fn a_group_goes_on_beyond_four_billion_rows() {
             both[0].attach_chapter(due, bytes).expect("its own chapter");
         }
         if batch % 17 == 0 {
-            both[0] = restored(&snapshot(&mut both[0]), &chapters);
+            both[0] = restored(&snapshot(&mut both[0]), first, &chapters);
         }
     }
     let (filter, mut reply) = (
         ChangesFilter {
-            number_min: (OLD_ROWS + 140_000).into(),
+            number_min: (rows + 140_000).into(),
             limit: 1.into(),
             ..FromZeros::new_zeroed()
         },

@@ -26,13 +26,13 @@ const ROW: usize = 16;
 const SEARCH: usize = 32;
 
 /// Makes a cursor from a function that reads only rows that never change.
-fn cursor(advance: impl FnMut(&mut Slice<'_>) -> bool + Send + 'static) -> Box<dyn Cursor> {
+fn cursor(advance: impl FnMut(&mut Slice<'_>) -> bool + Clone + Send + 'static) -> Box<dyn Cursor> {
     Box::new(advance)
 }
 
 /// Makes a cursor that answers each id of the body with what `find` returns for it, if anything.
 fn each_id<T: IntoBytes + Immutable>(
-    find: impl Fn(&Books, u128) -> Option<T> + Send + 'static,
+    find: impl Fn(&Books, u128) -> Option<T> + Clone + Send + 'static,
 ) -> Box<dyn Cursor> {
     let mut done = 0;
     cursor(move |slice| {

@@ -7,6 +7,7 @@ pub(crate) mod common_values;
 pub(crate) mod cursors;
 pub(crate) mod digest;
 pub(crate) mod event_rows;
+pub(crate) mod horizon;
 pub(crate) mod intents;
 pub(crate) mod lane;
 pub(crate) mod limit_table;

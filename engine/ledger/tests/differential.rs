@@ -19,6 +19,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 use zerocopy::IntoBytes;
 
+use crate::aged::Aged;
 use crate::changes;
 use crate::credit_limits;
 use crate::periods;
@@ -443,6 +444,9 @@ fn run_world(seed: u64, events: usize, is_upgraded: bool, seen: &mut BTreeSet<(u
     changes::check_world(&world);
     periods::check_world(&world, |bound| outcome.dice.below(bound));
     check_replay(&world, limits, &recorded);
+    if is_upgraded {
+        check_horizon(seed, limits, &recorded);
+    }
     world.ledger.digest()
 }
 
@@ -513,6 +517,17 @@ fn check_replay(world: &World, limits: Limits, recorded: &[Recorded]) {
     assert_eq!(ledger.audit(), world.ledger.audit());
     // Chapters that are all written at the end must equal those that the twin wrote during the run.
     world.twin.check_bytes(&mut ledger);
+}
+
+/// Replays the recorded commands on a replica with a horizon, and then sends all of them again.
+fn check_horizon(seed: u64, limits: Limits, recorded: &[Recorded]) {
+    let disk = seed.is_multiple_of(4).then_some(0);
+    let mut aged = Aged::new(limits, seed, 1 << 20, disk);
+    for command in recorded.iter().chain(recorded) {
+        let proposed = aged.propose(command.time, command.operation, &command.body);
+        proposed.expect("the store is there");
+    }
+    aged.settle();
 }
 
 fn setting(name: &str) -> Option<u64> {

@@ -19,7 +19,7 @@ use crate::hostile;
 use crate::script::{ROOMY, World, account, check, transfer};
 use crate::twin::{Twin, raise};
 
-const LIMITS: Limits = Limits {
+pub(crate) const LIMITS: Limits = Limits {
     accounts_max: 100,
     transfers_max: 100_000,
     pendings_max: 1_000,
@@ -50,7 +50,7 @@ impl Past {
         }
     }
 
-    fn below(&mut self, bound: u64) -> u64 {
+    pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.dice.next_u64() % bound
     }
 
@@ -59,7 +59,7 @@ impl Past {
         (self.ids)(self.next)
     }
 
-    fn accounts() -> Vec<u8> {
+    pub(crate) fn accounts() -> Vec<u8> {
         let lines = (1..=20).map(|id| {
             let flags = if id % 3 == 0 { "history" } else { "" };
             account(&format!("account {id} {flags}"))
@@ -82,7 +82,68 @@ impl Past {
         }
     }
 
-    fn transfers(&mut self, count: usize) -> Vec<u8> {
+    /// Returns a random period that ends before `now`, or no bounds at all.
+    fn period(&mut self, now: u64) -> (u64, u64) {
+        let (one, other) = (self.below(now), self.below(now));
+        match self.below(3) {
+            0 => (0, 0),
+            _ => (one.min(other), one.max(other)),
+        }
+    }
+
+    /// Returns the operation and the body of one read of each kind, with random filters.
+    pub(crate) fn reads(&mut self, time: u64) -> [(u8, Vec<u8>); 8] {
+        let (min, max) = self.period(time + 1_000_000);
+        let limit = 1 + self.below(40) as u32;
+        let account = AccountFilter {
+            account_id: u128::from(1 + self.below(21)).into(),
+            user_data_64: (self.below(8).saturating_sub(3)).into(),
+            timestamp_min: min.into(),
+            timestamp_max: max.into(),
+            limit: limit.into(),
+            flags: (1 + self.below(7) as u32).into(),
+            ..AccountFilter::new_zeroed()
+        };
+        let query = QueryFilter {
+            user_data_128: u128::from(self.below(60)).into(),
+            user_data_32: (self.below(3) as u32).into(),
+            code: (self.below(4) as u16).into(),
+            timestamp_min: min.into(),
+            timestamp_max: max.into(),
+            limit: limit.into(),
+            flags: (self.below(2) as u32).into(),
+            ..QueryFilter::new_zeroed()
+        };
+        let common = self.common(query);
+        let events = ChangeEventsFilter {
+            timestamp_min: min.into(),
+            timestamp_max: max.into(),
+            limit: limit.into(),
+            reserved: [0; 44],
+        };
+        let changes = ChangesFilter {
+            number_min: self.below(30_000).into(),
+            timestamp_min: min.into(),
+            limit: limit.into(),
+            reserved: [0; 44],
+        };
+
+        let id = |_| (self.ids)(u128::from(self.below(self.next as u64 + 10)) + 1);
+        let ids = [(); 5].map(id);
+        [
+            (operation::GET_ACCOUNT_TRANSFERS, account.as_bytes()),
+            (operation::GET_ACCOUNT_BALANCES, account.as_bytes()),
+            (operation::QUERY_TRANSFERS, query.as_bytes()),
+            (operation::QUERY_TRANSFERS, common.query.as_bytes()),
+            (operation::FIND_TRANSFERS, common.as_bytes()),
+            (operation::GET_CHANGE_EVENTS, events.as_bytes()),
+            (operation::GET_CHANGES, changes.as_bytes()),
+            (operation::LOOKUP_TRANSFERS, ids.as_bytes()),
+        ]
+        .map(|(operation, body)| (operation, body.to_vec()))
+    }
+
+    pub(crate) fn transfers(&mut self, count: usize) -> Vec<u8> {
         let transfers: Vec<Transfer> = (0..count).map(|_| self.transfer()).collect();
         transfers.as_bytes().to_vec()
     }
@@ -201,67 +262,10 @@ impl Pair {
     /// Compares both ledgers' replies to history queries with random filters. Returns the total
     /// size of the replies in bytes.
     pub(crate) fn ask_at_random(&self, past: &mut Past, times: usize) -> usize {
-        let now = self.time + 1_000_000;
-        let mut answered = 0;
-        for _ in 0..times {
-            let (mut min, mut max) = (past.below(now), past.below(now));
-            if min > max {
-                (min, max) = (max, min);
-            }
-            if past.below(3) == 0 {
-                (min, max) = (0, 0);
-            }
-            let limit = 1 + past.below(40) as u32;
-            let account = AccountFilter {
-                account_id: u128::from(1 + past.below(21)).into(),
-                user_data_64: (past.below(8).saturating_sub(3)).into(),
-                timestamp_min: min.into(),
-                timestamp_max: max.into(),
-                limit: limit.into(),
-                flags: (1 + past.below(7) as u32).into(),
-                ..AccountFilter::new_zeroed()
-            };
-            let query = QueryFilter {
-                user_data_128: u128::from(past.below(60)).into(),
-                user_data_32: (past.below(3) as u32).into(),
-                code: (past.below(4) as u16).into(),
-                timestamp_min: min.into(),
-                timestamp_max: max.into(),
-                limit: limit.into(),
-                flags: (past.below(2) as u32).into(),
-                ..QueryFilter::new_zeroed()
-            };
-            let common = past.common(query);
-            let events = ChangeEventsFilter {
-                timestamp_min: min.into(),
-                timestamp_max: max.into(),
-                limit: limit.into(),
-                reserved: [0; 44],
-            };
-            let changes = ChangesFilter {
-                number_min: past.below(30_000).into(),
-                timestamp_min: min.into(),
-                limit: limit.into(),
-                reserved: [0; 44],
-            };
-            answered += self.ask(operation::GET_ACCOUNT_TRANSFERS, account.as_bytes());
-            answered += self.ask(operation::GET_ACCOUNT_BALANCES, account.as_bytes());
-            answered += self.ask(operation::QUERY_TRANSFERS, query.as_bytes());
-            answered += self.ask(operation::QUERY_TRANSFERS, common.query.as_bytes());
-            answered += self.ask(operation::FIND_TRANSFERS, common.as_bytes());
-            answered += self.ask(operation::GET_CHANGE_EVENTS, events.as_bytes());
-            answered += self.ask(operation::GET_CHANGES, changes.as_bytes());
-            let next = past.next;
-            let ids: Vec<u8> = (0..5)
-                .flat_map(|_| {
-                    past.next = u128::from(past.below(next as u64 + 10));
-                    past.id().to_le_bytes()
-                })
-                .collect();
-            past.next = next;
-            answered += self.ask(operation::LOOKUP_TRANSFERS, &ids);
-        }
-        answered
+        let reads = (0..times).flat_map(|_| past.reads(self.time));
+        reads
+            .map(|(operation, body)| self.ask(operation, &body))
+            .sum()
     }
 }
 

@@ -27,6 +27,11 @@ fn no_chapter_with_sound_checksums_panics() {
 }
 
 #[test]
+fn no_head_of_a_volume_with_a_sound_checksum_panics() {
+    drive(4, 300, 120, crate::hostile_volumes::check_volume);
+}
+
+#[test]
 fn no_request_panics() {
     let mut dice = ChaCha8Rng::seed_from_u64(3);
     for operation in 0..=255_u8 {

@@ -1,6 +1,7 @@
 //! Black-box tests of the ledger: scripts for each topic, a reference model, and properties of long
 //! random runs.
 
+mod aged;
 mod reference;
 mod script;
 mod twin;
@@ -13,7 +14,9 @@ mod closing;
 mod credit_limits;
 mod differential;
 mod history;
+mod horizon;
 mod hostile;
+mod hostile_volumes;
 mod hostility;
 mod imports;
 mod lanes;

@@ -51,6 +51,7 @@ pub mod membership;
 pub mod message;
 #[cfg(feature = "mutants")]
 pub mod mutants;
+pub mod old_history;
 pub mod progress;
 pub mod quorum;
 pub mod quorum_read;

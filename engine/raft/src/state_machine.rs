@@ -10,6 +10,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::ids::Index;
+use crate::old_history::{OldHistory, Recall};
 use crate::sender::Sender;
 
 /// One committed entry, borrowed while the state machine applies it. The payload is the bytes that
@@ -402,6 +403,24 @@ pub trait StateMachine {
     /// Returns the number of attached chapters. All chapters with lower numbers are attached.
     fn chapters(&self) -> u64 {
         0
+    }
+
+    /// Returns the manager of the old history, if the state machine has one. Without it, all
+    /// chapters stay attached, and every snapshot needs all of them.
+    fn old_history(&self) -> Option<&dyn OldHistory> {
+        None
+    }
+
+    /// Acts as [`StateMachine::old_history`], but allows changes.
+    fn old_history_mut(&mut self) -> Option<&mut dyn OldHistory> {
+        None
+    }
+
+    /// Performs one step of the search for the old history that a write may need. The leader calls
+    /// this before it proposes the write. `progress` is `None` at first.
+    fn recall(&mut self, operation: u8, payload: &[u8], progress: &mut QueryProgress) -> Recall {
+        let _ = (operation, payload, progress);
+        Recall::Ready(Vec::new())
     }
 
     /// Returns the table that is closest to its limit, for monitoring, or `None` if no table has a

@@ -257,6 +257,18 @@ impl<'a> Block<'a> {
         HEADER_BYTES + self.rows * self.spans.stride
     }
 
+    /// Returns a row in which every bit is set that any of the block's rows may have. It reads only
+    /// the header.
+    #[must_use]
+    pub fn possible_bits(&self) -> Row {
+        let mut row = *self.template;
+        for span in self.spans.iter() {
+            let bits = word(self.template, span.word) | span.mask << span.shift;
+            store(&mut row, span.word * WORD_BYTES, bits);
+        }
+        row
+    }
+
     /// Unpacks the row with this index in the block.
     ///
     /// # Panics

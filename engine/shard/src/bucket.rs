@@ -28,6 +28,11 @@ impl Bucket {
         }
     }
 
+    /// Puts back tokens that were taken and not used.
+    pub(crate) const fn give_back(&mut self, bytes: u64) {
+        self.level = self.level.saturating_add(bytes);
+    }
+
     /// Takes `bytes` tokens from the bucket, or none if it holds too few.
     ///
     /// # Errors

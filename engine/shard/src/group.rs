@@ -1,5 +1,6 @@
 //! The Raft groups of a core: their entries, their replicas, and the files that hold their state.
 
+pub mod chapter_list;
 pub mod entry;
 pub(crate) mod era;
 pub mod fault;
@@ -10,6 +11,7 @@ pub mod hard_state;
 pub(crate) mod lone_entry;
 pub mod manifest;
 pub mod packing;
+pub(crate) mod recalls;
 pub mod receipt;
 pub(crate) mod refetched;
 pub mod replica;

@@ -15,6 +15,24 @@ pub const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The maximum number of client requests that wait on one core to be proposed.
 pub const WAITING_REQUESTS_MAX: usize = 64 * 1024;
 
+/// The size from which a snapshot is taken again only when the log has grown by twice as much.
+pub const SNAPSHOT_BYTES_DEAR: u64 = 256 * 1024 * 1024;
+
+/// The maximum number of writes of one group that wait for old history.
+pub const RECALLS_MAX: usize = 512;
+
+/// The maximum total size of the writes of one group that wait for old history, in bytes.
+pub const RECALL_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// The number of deferred writes of one group whose searches are kept for their next attempts.
+pub const DEFERRED_MAX: usize = 32;
+
+/// The nanoseconds for which the search of a deferred write is kept.
+pub const DEFERRED_NS: u64 = 10_000_000_000;
+
+/// The number of a group's waiting writes whose search continues in one turn.
+pub const RECALL_STEPS_PER_TURN: usize = 2;
+
 /// The maximum number of unanswered requests on one client connection. Further requests are
 /// answered with "busy".
 pub const CONNECTION_REQUESTS_MAX: u32 = 4096;

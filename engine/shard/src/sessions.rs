@@ -37,7 +37,9 @@ use std::sync::Arc;
 use net::tigerbeetle::batches::{self, Batches};
 use raft::ids::Index;
 use raft::levels::CERTIFIED_ORIGINS_LEVEL;
+use raft::old_history::{OldHistory, Recall};
 use raft::sender::Sender;
+use raft::state_machine::QueryProgress;
 use raft::state_machine::{
     Admission, Asker, ChapterBytes, Command, Handover, QueryCost, QuerySlice, Refusal,
     RestoreError, StateMachine, TableFill,
@@ -578,6 +580,23 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
         bytes: Arc<dyn ChapterBytes>,
     ) -> Result<(), RestoreError> {
         self.inner.replace_chapter(chapter, bytes)
+    }
+
+    fn old_history(&self) -> Option<&dyn OldHistory> {
+        self.inner.old_history()
+    }
+
+    fn old_history_mut(&mut self) -> Option<&mut dyn OldHistory> {
+        self.inner.old_history_mut()
+    }
+
+    fn recall(&mut self, operation: u8, payload: &[u8], progress: &mut QueryProgress) -> Recall {
+        let Some((once, batches, _)) = self.once(operation, payload) else {
+            return self.inner.recall(operation, payload, progress);
+        };
+        let batches = Batches::parse(batches, once.event_bytes);
+        let events = batches.as_ref().map_or(&[][..], Batches::elements);
+        self.inner.recall(once.inner, events, progress)
     }
 
     fn chapters(&self) -> u64 {

@@ -26,6 +26,7 @@ pub mod memory;
 pub mod orders;
 pub(crate) mod peer_positions;
 pub mod reads;
+mod recalls;
 mod relay;
 mod replicate;
 mod report;
@@ -193,6 +194,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let has_room = self.turn.has_room_for_pulses();
         self.decide(clock);
         self.turn.pulse(&mut self.groups, has_room, clock);
+        let recalls = self.recall(has_room, clock);
         self.persist(now);
         self.replicate(now);
         // Flush now, so that the peers work while this core applies entries.
@@ -204,7 +206,6 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         };
         self.take_installs(now);
         let wants = self.maintenance(now, busy || left, &|| clock.now());
-        let wants = wants.and(reads);
         self.io.transport.flush();
         if has_failed || self.turn.storage == Persisted::Failed {
             self.turn.notices.tell(Notice::LogFailed);
@@ -216,7 +217,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 .watch
                 .record(Stage::Turn, clock.now().since(began));
         }
-        let Wants::Wait(later) = wants else {
+        let Wants::Wait(later) = wants.and(reads).and(recalls) else {
             return NextTurn::Again;
         };
         if left {
@@ -259,6 +260,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             && self.turn.write_queue.is_idle()
             && self.turn.outbound.is_empty()
             && self.turn.asking.is_empty()
+            && self.turn.recalling.is_empty()
             && self.turn.ready.is_empty()
             && self.turn.installs.is_empty()
             && self.turn.replies.is_clear()

@@ -3,6 +3,7 @@
 pub(crate) mod chapter_scrub;
 pub(crate) mod fetch;
 pub mod maintenance;
+pub(crate) mod old_history;
 pub mod restoring;
 pub(crate) mod serve;
 mod serve_entry;
@@ -24,6 +25,7 @@ pub(crate) struct Snapshots {
     pub(crate) serves: Serves,
     pub(crate) state_uploads: StateUploads,
     pub(crate) chapter_scrub: ChapterScrub,
+    pub(crate) old: old_history::OldHistories,
     /// The time until which the unused files of an interrupted snapshot installation are kept.
     pub(crate) strays_until: Option<Time>,
 }
@@ -36,5 +38,6 @@ impl Snapshots {
             && self.serves.is_empty()
             && self.state_uploads.is_idle()
             && self.chapter_scrub.is_idle()
+            && self.old.is_idle()
     }
 }

@@ -6,6 +6,7 @@ pub(crate) mod fresh_reads;
 pub(crate) mod held_replies;
 pub mod persist;
 pub(crate) mod pulse;
+pub(crate) mod recall;
 pub mod receive;
 pub mod replicate;
 pub mod reply;
@@ -52,6 +53,8 @@ pub struct Turn {
     pub(crate) waiting: Waiting,
     /// The groups with requests to propose or reads to confirm, in order of arrival.
     pub(crate) asking: Vec<u32>,
+    /// The groups whose recalls may be able to continue, or whose horizon is due.
+    pub(crate) recalling: std::collections::BTreeSet<u32>,
     /// The groups with entries to apply or confirmed reads to answer, in the order in which they
     /// became ready.
     pub(crate) ready: Vec<u32>,
@@ -100,6 +103,7 @@ impl Turn {
                 ..Waiting::default()
             },
             asking: Vec::new(),
+            recalling: Default::default(),
             ready: Vec::new(),
             touched: Vec::new(),
             installs: Vec::new(),

@@ -107,6 +107,13 @@ impl ColdOptions {
     }
 }
 
+/// The places of a node's old history, besides its disk and its object store.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct OldHistoryOptions {
+    pub(crate) disk_bytes_max: Option<u64>,
+    pub(crate) previous_store: Option<String>,
+}
+
 impl ArchiveOptions {
     /// Converts these options to the archive configuration of one core.
     pub(crate) fn of_core(&self, cluster: u64) -> History {

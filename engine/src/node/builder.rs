@@ -8,6 +8,7 @@ use raft::ids::GroupId;
 use raft::state_machine::StateMachine;
 use wal::archive::folder::ArchiveThread;
 
+use crate::config::archive::OldHistoryOptions;
 use crate::config::error::EngineError;
 use crate::config::losses::Losses;
 use crate::config::{Limits, Options};
@@ -37,6 +38,7 @@ pub struct NodeBuilder {
     pub(crate) cold_keys: Option<FileKeeper>,
     /// The age of the backup, which the node's status shows.
     pub(crate) backup: Option<BackupAge>,
+    pub(crate) old_history: OldHistoryOptions,
 }
 
 impl NodeBuilder {
@@ -84,17 +86,10 @@ impl NodeBuilder {
         self,
         machine: impl Fn(GroupId, Limits) -> M + Clone + Send + 'static,
     ) -> Result<Node, EngineError> {
-        let Self {
-            dir,
-            options,
-            addresses,
-            losses,
-            security,
-            monitor,
-            cold_keys,
-            backup,
-        } = self.with_cold_keys()?;
-        let (dir, options, monitor) = (&dir, &options, monitor.as_ref());
+        let all = self.with_cold_keys()?;
+        let (dir, options, monitor) = (&all.dir, &all.options, all.monitor.as_ref());
+        let (security, cold_keys, old_history) = (all.security, all.cold_keys, all.old_history);
+        let (addresses, losses, backup) = (all.addresses, all.losses, all.backup);
         let failed = |source| EngineError::Start { core: 0, source };
         let writer = NoticeWriter::start_for(monitor.map(Monitor::on_event)).map_err(failed)?;
         let notices = writer.notices();
@@ -108,7 +103,8 @@ impl NodeBuilder {
         let (own, is_optional) = (keys.as_ref(), security.stores_clear);
         let encryption = NodeEncryption::start(own, cold_keys.clone(), is_optional)?;
         let offload_thread = cold.map(|(history, cold)| {
-            OffloadThread::start(history, cold, own, cold_keys, dir, notices.clone())
+            let stores = (cold, old_history.previous_store.as_deref());
+            OffloadThread::start(history, stores, own, cold_keys, dir, notices.clone())
         });
         let offload_thread = offload_thread.transpose()?;
         let counters = Arc::<Counters>::default();
@@ -125,6 +121,7 @@ impl NodeBuilder {
         let node = start.begin(|folder, (lookup, addresses, report), core| Host {
             archive_thread: archive_thread.clone(),
             offload_thread: offload_thread.clone(),
+            old_bytes_max: old_history.disk_bytes_max,
             keys: keys.clone(),
             encryption: encryption.clone(),
             node: folder.node(),

@@ -66,6 +66,8 @@ pub(crate) struct Host<F> {
     pub(crate) encryption: NodeEncryption,
     /// The thread that uploads sealed segments to the object store.
     pub(crate) offload_thread: Option<OffloadThread>,
+    /// The bytes of old history that may stay on the node's disk once the store has them.
+    pub(crate) old_bytes_max: Option<u64>,
     /// Makes the empty state machine of a group.
     pub(crate) machine: F,
     /// The TLS configuration, or `None` for plain TCP.
@@ -397,6 +399,7 @@ where
         }
         if let Some(offload_thread) = self.offload_thread {
             shard.set_store_client(offload_thread.store_client(wake));
+            shard.limit_old_history(self.old_bytes_max);
         }
         if let Some(reporter) = self.reporter.filter(|_| core == 0) {
             shard.set_status_extension(Box::new(move || reporter.beside()));

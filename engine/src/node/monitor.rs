@@ -14,6 +14,7 @@ pub use raft::state_machine::TableFill;
 use serde_json::Value;
 use shard::Shard;
 pub use shard::metrics::kinds;
+pub use shard::metrics::places::Places;
 pub use shard::metrics::report::{CoreReport, GroupReport, PeerReport};
 use shard::setup::RetentionOptions;
 pub use shard::stopwatch::{BUCKET_BOUNDS_NS, Buckets, STAGES, Stage};

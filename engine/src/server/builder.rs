@@ -119,6 +119,27 @@ impl ServerBuilder {
         Ok(self)
     }
 
+    /// Sets the memory in which all cores together cache old history. The default is a quarter of
+    /// the machine's memory. It is used only as far as old history is read, or ids are random.
+    pub fn history_cache(mut self, bytes: impl Into<Option<ByteSize>>) -> Self {
+        self.memory.history_cache = bytes.into();
+        self
+    }
+
+    /// Limits the old history that stays on the disk once the object store has it. By default all
+    /// of it stays. The index of random ids stays in any case.
+    pub fn cold_disk(mut self, bytes: impl Into<Option<ByteSize>>) -> Self {
+        self.node.old_history.disk_bytes_max = bytes.into().map(|bytes| bytes.0);
+        self
+    }
+
+    /// Names an object store that the cluster used before, or from which it was restored in place.
+    /// Old history is read from there until the leaders have copied it into the present store.
+    pub fn cold_previous(mut self, address: impl Into<Option<String>>) -> Self {
+        self.node.old_history.previous_store = address.into();
+        self
+    }
+
     /// Sets the time between two moments of the backup, which a server with an object store makes
     /// while the ledger changes. A time outside [`Self::COLD_EVERY`] counts as the nearer end.
     pub fn cold_every(mut self, every: Duration) -> Self {
@@ -201,7 +222,7 @@ impl ServerBuilder {
                 new_ledger.clone(),
             );
             self.node.losses = Losses::default();
-            let node = builder.start(move |group, _| with_sessions(group, new_ledger()))?;
+            let node = builder.start(move |group, _| with_sessions(group, new_ledger(group)))?;
             self.stopper.attach(Some(node.stopper()));
             log::info!(target: TARGET,
                 "node {} is running, data folder {}",

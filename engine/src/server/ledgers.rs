@@ -6,6 +6,9 @@ use ledger::capacity::TableRows;
 use ledger::ledger::{ChunkSource, Ledger};
 use ledger::limits::{Limits as LedgerLimits, ROWS_MAX};
 
+use ledger::PageCache;
+use raft::ids::GroupId;
+
 use crate::config::size::ByteSize;
 use crate::config::{Limits, Options};
 use crate::service::prefault;
@@ -23,6 +26,7 @@ pub(super) struct Memory {
     pub(super) transfers: Option<ByteSize>,
     pub(super) prefaulted_transfers: Option<u64>,
     pub(super) accounts: Option<ChunkSource>,
+    pub(super) history_cache: Option<ByteSize>,
 }
 
 impl Memory {
@@ -31,7 +35,7 @@ impl Memory {
         self,
         folder: &Folder,
         options: &Options,
-    ) -> impl Fn() -> Ledger + Clone + Send + use<> {
+    ) -> impl Fn(GroupId) -> Ledger + Clone + Send + use<> {
         let (layout, node) = (folder.layout(), folder.node());
         let share = prefault::share(layout, node);
         let unshelved = match self.transfers {
@@ -49,9 +53,14 @@ impl Memory {
             Some(transfers) => prefault::reserve(layout, transfers.min(in_memory)).ok(),
             None => prefault::begin(layout, node, in_memory).ok(),
         };
-        move || {
+        let cache_bytes =
+            self.history_cache.map_or(2 * share, |bytes| bytes.0) / u64::from(layout.cores);
+        let caches =
+            Vec::from_iter((0..layout.cores).map(|_| PageCache::new(cache_bytes as usize)));
+        move |group| {
             let mut ledger = Ledger::new(limits).expect("the limits are within `ROWS_MAX`");
             ledger.grow_to(growth);
+            ledger.read_through(caches[(group.0 % caches.len() as u64) as usize].clone());
             if let Some(source) = &self.accounts {
                 ledger.draw_accounts_from(Arc::clone(source));
             }

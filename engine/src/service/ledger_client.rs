@@ -14,8 +14,8 @@
 //!   in flight are sent together in the next request.
 //! - Each call is a separate batch, so a chain or a run of imported events never mixes with other
 //!   calls.
-//! - A call that waits for an open chain holds up no other, unless its request has a chain over
-//!   several groups or goes through a gateway. Later calls may thus overtake it.
+//! - A write that waits for an open chain or for the object store holds up no other call, unless its
+//!   request has a chain over several groups or goes through a gateway. Later calls may thus overtake it.
 //! - An acknowledged write is durable on a quorum. The client retries after a lost connection or a
 //!   leader's failure, and the write is still executed exactly once.
 //! - The queue is bounded. When it is full, a call returns `Busy` at once, and `room` reports the

@@ -222,13 +222,18 @@ fn encrypt_archive(archive: &Path, keys: &DataKeys) -> Result<(), EngineError> {
     for (name, path) in files {
         encrypting::encrypt(&path, name, keys).map_err(EngineError::file("encrypt", &path))?;
     }
+    let retired =
+        wal::archive::retired::folders(archive).map_err(EngineError::file("list", archive))?;
+    retired
+        .iter()
+        .try_for_each(|folder| crate::config::files::sync_dir(folder))?;
     crate::config::files::sync_dir(archive)
 }
 
 /// Fails if an intact archive file is encrypted with a key that the keyring lacks. Damaged files
 /// are ignored, because the cores detect and replace them.
 fn check_archive(archive: &Path, keys: &DataKeys) -> Result<(), KeysError> {
-    for (name, path) in encrypting::files(archive).map_err(EngineError::file("list", archive))? {
+    for (name, path) in encrypting::listed(archive).map_err(EngineError::file("list", archive))? {
         let file = File::open(&path).and_then(|file| EncryptedFile::open(file, Some(name)));
         if file.is_ok_and(|file| file.with_keys(keys).is_err()) {
             return Err(KeysError::UnknownKey(path));

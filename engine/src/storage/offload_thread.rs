@@ -117,6 +117,7 @@ pub(crate) struct OffloadThread(Arc<Coordinator>);
 struct Coordinator {
     orders: Sender<Order>,
     counters: Arc<Counters>,
+    has_previous_store: bool,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -128,22 +129,29 @@ impl OffloadThread {
     /// `ColdAddress`, `ColdStore`, and `Start` when the system has no thread left.
     pub(crate) fn start(
         history: &ArchiveOptions,
-        options: &ColdOptions,
+        (options, previous): (&ColdOptions, Option<&str>),
         keys: Option<&FolderKeys>,
         cold_keys: Option<FileKeeper>,
         dir: &Path,
         notices: Notices,
     ) -> Result<Self, EngineError> {
-        let (location, keeper) = (location(options)?, cold_keys.map(boxed));
-        let keeper = keeper.or_else(|| Some(Box::new(keys?.provider())));
-        let is_secret = keeper.is_some();
+        let is_secret = cold_keys.is_some() || keys.is_some();
         let (orders, inbox) = channel();
-        let woken = orders.clone();
-        let wake = Arc::new(move || {
-            // The send fails only if the offload thread has ended.
-            let _ = woken.send(Order::Woken);
-        });
-        let store = Remote::open(&location, keeper, wake).map_err(unusable(options))?;
+        let open = |options: &ColdOptions| {
+            let keeper =
+                (cold_keys.clone().map(boxed)).or_else(|| Some(Box::new(keys?.provider())));
+            let woken = orders.clone();
+            let wake = Arc::new(move || {
+                // The send fails only if the offload thread has ended.
+                let _ = woken.send(Order::Woken);
+            });
+            Remote::open(&location(options)?, keeper, wake).map_err(unusable(options))
+        };
+        let store = open(options)?;
+        let previous = previous
+            .map(|address| open(&ColdOptions::at(address.to_owned())))
+            .transpose()?;
+        let has_previous_store = previous.is_some();
         let policy = options.stay.policy();
         let remembered = dir.join(uploads::NAME);
         let mut settings = Settings::new(plan(history, options));
@@ -152,8 +160,12 @@ impl OffloadThread {
         let counters = Arc::new(Counters::new());
         let shared = Arc::clone(&counters);
         let run = move || {
+            let mut uploader = Uploader::new(store, settings);
+            previous
+                .into_iter()
+                .for_each(|previous| uploader.read_also(previous));
             let work = Work {
-                uploader: Uploader::new(store, settings),
+                uploader,
                 remembered,
                 counters: shared,
                 notices,
@@ -170,6 +182,7 @@ impl OffloadThread {
         Ok(Self(Arc::new(Coordinator {
             orders,
             counters,
+            has_previous_store,
             thread,
         })))
     }
@@ -315,6 +328,10 @@ impl StoreClient for OffloadClient {
             .0
             .orders
             .send(Order::Tend(groups.to_vec()));
+    }
+
+    fn has_previous_store(&self) -> bool {
+        self.offload_thread.0.has_previous_store
     }
 
     fn takes_orders(&self) -> bool {

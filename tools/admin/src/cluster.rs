@@ -7,6 +7,7 @@ mod troubles;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use engine::monitor::Places;
 use serde::{Deserialize, Serialize};
 
 pub use self::text::render;
@@ -59,6 +60,8 @@ pub struct Page {
     store: Option<serde_json::Map<String, serde_json::Value>>,
     #[serde(default)]
     sealed: Sealed,
+    #[serde(default)]
+    history: Places,
     /// The node's summary, which `parse` extracts from `beside`.
     #[serde(skip)]
     summary: Option<Summary>,
@@ -227,6 +230,8 @@ struct Node {
     store: Option<serde_json::Map<String, serde_json::Value>>,
     /// The totals of the sealed segments of all its cores.
     sealed: Sealed,
+    /// The places of the history of all its groups.
+    history: Places,
     /// The node's location, load and round-trip times. Older versions report none.
     #[serde(skip_serializing_if = "Option::is_none")]
     summary: Option<Summary>,
@@ -416,6 +421,7 @@ fn describe(
             store: None,
             summary: None,
             sealed: Sealed::default(),
+            history: Places::default(),
         },
         Ok(pages) => {
             let replicas = pages.iter().flat_map(|page| &page.groups);
@@ -439,6 +445,9 @@ fn describe(
                 beside: pages.iter().find_map(|page| page.beside.clone()),
                 store: pages.iter().find_map(|page| page.store.clone()),
                 sealed: all_sealed(pages),
+                history: first_pages(pages)
+                    .map(|page| page.history)
+                    .fold(Places::default(), Places::plus),
                 summary: pages.iter().find_map(|page| {
                     Some(Summary {
                         stages: Vec::new(),
@@ -450,18 +459,21 @@ fn describe(
     }
 }
 
-/// Sums the sealed segments of a node's cores. A core repeats its totals on every page, so only its
-/// first page counts.
+/// Returns the first page of each of a node's cores, because a core repeats its totals on every page.
+fn first_pages(pages: &[Page]) -> impl Iterator<Item = &Page> {
+    pages
+        .split_inclusive(|page| page.next.is_none())
+        .map(|of_core| &of_core[0])
+}
+
+/// Sums the sealed segments of a node's cores.
 fn all_sealed(pages: &[Page]) -> Sealed {
     let mut sum = Sealed::default();
-    for (nth, page) in pages.iter().enumerate() {
-        let is_first = nth == 0 || pages[nth - 1].next.is_none();
-        if is_first {
-            sum.files += page.sealed.files;
-            sum.bytes += page.sealed.bytes;
-            sum.local_only_bytes += page.sealed.local_only_bytes;
-            sum.stored_entries += page.sealed.stored_entries;
-        }
+    for page in first_pages(pages) {
+        sum.files += page.sealed.files;
+        sum.bytes += page.sealed.bytes;
+        sum.local_only_bytes += page.sealed.local_only_bytes;
+        sum.stored_entries += page.sealed.stored_entries;
     }
     sum
 }
@@ -508,6 +520,7 @@ mod tests {
             store: None,
             summary: None,
             sealed: Sealed::default(),
+            history: Places::default(),
         }
     }
 

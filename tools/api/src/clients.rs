@@ -35,6 +35,8 @@ pub(crate) enum Class {
     /// A write with a chain over several groups, which holds up its whole batch while it waits.
     Crossing,
     Lookup,
+    /// A lookup of transfers, which may have to wait for the object store.
+    TransferLookup,
     Scan,
     /// Any read of an auditor.
     Audit,
@@ -45,7 +47,7 @@ pub(crate) struct Clients {
     pub(crate) layout: Layout,
     tls: Option<Tls>,
     /// The client of each class.
-    plain: [LedgerClient; 5],
+    plain: [LedgerClient; 6],
     /// The clients with a freshness or a durability, each made when it is first needed.
     demanding: Mutex<Vec<(Class, Demand, LedgerClient)>>,
     /// The lock that lets one request at a time ask the cluster for its present members.
@@ -94,7 +96,14 @@ impl Clients {
         Ok(Self {
             layout: server.layout().clone(),
             tls: security.tls().cloned(),
-            plain: [client()?, client()?, client()?, client()?, client()?],
+            plain: [
+                client()?,
+                client()?,
+                client()?,
+                client()?,
+                client()?,
+                client()?,
+            ],
             demanding: Mutex::default(),
             discovery: tokio::sync::Mutex::default(),
             region: region.transpose()?,

@@ -10,6 +10,7 @@ use http_body_util::BodyExt;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{ALLOW, CONTENT_TYPE, EXPECT, HOST, HeaderValue, ORIGIN};
 use hyper::http::request::Parts;
+use ledger::instruction::operation::LOOKUP_TRANSFERS;
 use net::tls::name::Holder;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -217,6 +218,7 @@ impl Handler {
         let class = match admitted.holder {
             Some(Holder::Auditor(_)) => Class::Audit,
             _ if matches!(route.form, Form::Query(..)) => Class::Scan,
+            _ if route.operation == LOOKUP_TRANSFERS => Class::TransferLookup,
             _ => Class::Lookup,
         };
         let client = match admitted.parameters.options.max_staleness_ms.get() {

@@ -83,7 +83,7 @@ groups:
           summary: "The disk of {{ $labels.instance }} will be full within a day"
           description: Enlarge the disk.
       - alert: QuorateDamaged
-        expr: quorate_troubles{what=~"replica_damaged|replica_diverged|loss_waits"} > 0
+        expr: quorate_troubles{what=~"replica_damaged|history_missing|replica_diverged|loss_waits"} > 0
         for: 15m
         labels: { severity: critical }
         annotations:
@@ -159,7 +159,7 @@ groups:
           summary: "A certificate of {{ $labels.instance }} is about to end"
           description: Run quorate cert renew, and copy the files to the node.
       - alert: QuorateNeedsAttention
-        expr: quorate_troubles{what=~"certificate_ends|certificate_not_taken|copy_elsewhere|keys_differ|keys_missing|node_twice|open_port|plain_taken|settings_not_taken|other"} > 0
+        expr: quorate_troubles{what=~"certificate_ends|certificate_not_taken|copy_elsewhere|history_incomplete|keys_differ|keys_missing|node_twice|open_port|plain_taken|settings_not_taken|other"} > 0
         for: 15m
         labels: { severity: warning }
         annotations:

@@ -76,6 +76,11 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     cores: Option<u16>,
 
+    /// Leave the old transfers in the store instead of copying them; start the new nodes with this
+    /// store in --cold-previous, and keep it until they have copied it
+    #[arg(long)]
+    in_place: bool,
+
     /// Keep applying new moments, and leave the folder unfinished until --take-over
     #[arg(long, help_heading = "Standby")]
     follow: bool,
@@ -176,7 +181,13 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
             text += "restore the other nodes to the same time, each in its own folder:\n";
             text.extend(other_nodes.iter().map(|command| format!("  {command}\n")));
         }
-        text + "then start each node, with a new, empty store in --cold\n"
+        text += "then start each node, with a new, empty store in --cold";
+        text.extend(
+            arguments
+                .in_place
+                .then_some(" and this store in --cold-previous"),
+        );
+        text + "\n"
     })))
 }
 
@@ -219,6 +230,7 @@ fn options(arguments: &Arguments) -> Result<RestoreOptions, Failure> {
     let provider = arguments.keys.as_deref().filter(|text| *text != keys::NONE);
     options.keys = provider.map(keys::provider).transpose()?;
     options.cold_keys.clone_from(&arguments.cold_keys);
+    options.is_in_place = arguments.in_place;
     options.accounts_dir.clone_from(&arguments.accounts_dir);
     if let Some(dir) = options.accounts_dir.as_ref().filter(|_| provider.is_some()) {
         keys::check_accounts_dir(dir)?;
@@ -269,6 +281,7 @@ fn other_nodes(arguments: &Arguments, options: &RestoreOptions, origin: Origin) 
     for (flag, value) in flags {
         command.extend(value.map(|value| format!(" {flag} {}", quoted(&value))));
     }
+    command.extend(arguments.in_place.then_some(" --in-place"));
     let others = options.nodes.iter().filter(|(id, _)| *id != options.node);
     let of_node = |(id, _): &(u32, _)| format!("{command} --node {id} --data-dir DIR");
     others.map(of_node).collect()
@@ -308,6 +321,7 @@ pub(super) fn failure(error: &RestoreFailure, dir: &str) -> Failure {
             | RouteError::Store(cause),
         )
         | RestoreFailure::Replay(ReplayError::Object(cause)) => (of_object(cause), "--from"),
+        RestoreFailure::Replay(ReplayError::OldHistory { .. }) => (&cold::COLD_DAMAGED, "--from"),
         RestoreFailure::Route(_) => (&entries::TIME_NOT_RESTORED, "--from and --at"),
         RestoreFailure::Replay(ReplayError::Disk(ArchiveError::Full)) => {
             let fix = "free space on that file system, and repeat the command".to_owned();

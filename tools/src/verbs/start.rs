@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use api::Api;
 use clap::Args;
+use cold::location::Location;
 use engine::addresses::place::Place;
 use engine::archive::{Compression, Retention};
 use engine::config::size::ByteSize;
@@ -24,6 +25,7 @@ pub(crate) use self::options::driver;
 use self::options::{addresses, options, security};
 use self::values::{compression, parse_accepted, parse_micros, stay};
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
+use crate::catalogue::cold::COLD_ADDRESS;
 use crate::catalogue::environment;
 use crate::choices::{Io, Output};
 use crate::ending;
@@ -82,6 +84,11 @@ pub(crate) struct Arguments {
     /// memory]
     #[arg(long, value_name = "SIZE", env = "QUORATE_TRANSFER_MEMORY")]
     pub(crate) transfer_memory: Option<ByteSize>,
+
+    /// Memory for caching old transfers and the index of random ids, which needs 13 bytes for each
+    /// such id [default: a quarter of the machine's memory]
+    #[arg(long, value_name = "SIZE")]
+    pub(crate) history_cache: Option<ByteSize>,
 
     /// Keep the accounts in unnamed files in this folder, so that idle accounts can be paged out of
     /// memory [default: all accounts stay in memory]
@@ -159,6 +166,16 @@ pub(crate) struct Arguments {
     /// about this much, plus the time of an upload
     #[arg(long, requires = "cold", value_name = "TIME", default_value = "2s", value_parser = cold_every)]
     pub(crate) cold_every: Duration,
+
+    /// Disk space for old transfers that the object store has too; older ones are removed from the
+    /// disk, and the store then has their only copy [default: all stay on the disk]
+    #[arg(long, requires = "cold", value_name = "SIZE")]
+    pub(crate) cold_disk: Option<ByteSize>,
+
+    /// Object store that the cluster used before, or from which it was restored in place; old
+    /// transfers are read from there until they have been copied to --cold
+    #[arg(long, requires = "cold", value_name = "STORE")]
+    pub(crate) cold_previous: Option<String>,
 
     /// Memory for caching segments from the object store, for clients that read the history
     #[arg(long, requires = "cold", value_name = "SIZE", default_value = "256MiB")]
@@ -302,6 +319,17 @@ fn builder(arguments: &Arguments, builder: ServerBuilder) -> Result<Prepared, Fa
     {
         keys::check_accounts_dir(dir)?;
     }
+    if let Some(Err(error)) = arguments
+        .cold_previous
+        .as_deref()
+        .map(str::parse::<Location>)
+    {
+        return Err(Failure::new(
+            &COLD_ADDRESS,
+            error.to_string(),
+            "--cold-previous",
+        ));
+    }
     let losses = Losses::default()
         .with_lost_disk(arguments.lost_disk)
         .accepting(arguments.accept_loss.clone().unwrap_or_default());
@@ -311,6 +339,9 @@ fn builder(arguments: &Arguments, builder: ServerBuilder) -> Result<Prepared, Fa
         .addresses(addresses(arguments))
         .losses(losses)
         .cold_every(arguments.cold_every)
+        .cold_disk(arguments.cold_disk)
+        .cold_previous(arguments.cold_previous.clone())
+        .history_cache(arguments.history_cache)
         .transfer_memory(arguments.transfer_memory)
         .reserve_transfers(arguments.reserve_transfers);
     Ok((builder, options, security))

@@ -14,6 +14,7 @@ cpus 0
 connections_max 9 10
 reserve_transfers 0 1
 transfer_memory 64MiB 65MiB
+history_cache 64MiB 65MiB
 accounts_dir  .
 log_max 1GiB 2GiB
 snapshot_after 1GiB 2GiB
@@ -28,6 +29,8 @@ cold_keys cold.keys ./cold.keys
 cold_compression lz4 zstd
 cold_retention expire:9 keep
 cold_every 3s 4s
+cold_disk 1GiB 2GiB
+cold_previous file://BASE/earlier file://BASE/former
 cold_cache 1MiB 2MiB
 cold_chores_every 2h 3h
 cold_grace 2d 3d

@@ -90,6 +90,7 @@ const PLAN: [(&str, &[&str]); 19] = [
     (
         "tools",
         &[
+            "engine/raft",
             "wal",
             "wal/sealed",
             "wal/cold",

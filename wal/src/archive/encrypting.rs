@@ -11,12 +11,25 @@ use crate::archive::{Name, PIECE_BYTES_MAX};
 use crate::cipher::DataKeys;
 use crate::cipher::file::{EncryptedFile, Encryptor};
 
-/// Returns the finished files in an archive's folder, sorted by name. The list is empty if the
+/// Returns the finished and the retired files in an archive's folder, sorted by name. The list is empty if the
 /// folder does not exist.
 ///
 /// # Errors
 /// Fails if the folder cannot be read.
 pub fn files(folder: &Path) -> io::Result<Vec<(Name, PathBuf)>> {
+    let mut found = listed(folder)?;
+    for retired in crate::archive::retired::folders(folder)? {
+        found.append(&mut listed(&retired)?);
+    }
+    found.sort_unstable();
+    Ok(found)
+}
+
+/// Acts as [`files`], but leaves the retired files out.
+///
+/// # Errors
+/// Fails if the folder cannot be read.
+pub fn listed(folder: &Path) -> io::Result<Vec<(Name, PathBuf)>> {
     let mut found = Vec::new();
     if folder.try_exists()? {
         for entry in fs::read_dir(folder)? {

@@ -39,6 +39,7 @@ use rustc_hash::FxHashMap;
 use self::idle::Idle;
 use self::making::{Order, Piece};
 use crate::archive::leaving::Departures;
+use crate::archive::retired;
 use crate::archive::unchanged::Unchanged;
 use crate::archive::{
     Archive, ArchiveError, Completion, Contents, FileKind, Maker, Name, PIECE_BYTES_MAX, Place,
@@ -192,6 +193,20 @@ impl FolderState {
         self.path.join(name.to_string())
     }
 
+    /// Returns the path from which a file is read, which may be retired.
+    fn found_path(&self, name: Name) -> PathBuf {
+        match name.kind {
+            FileKind::Chapter => retired::find(&self.path, name),
+            _ => self.path_of(name),
+        }
+    }
+
+    fn retire(&self, name: Name) -> io::Result<()> {
+        self.readers().remove(&name);
+        self.unchanged().forget(name);
+        retired::retire(&self.path, name)
+    }
+
     /// Sends the completion, if there is one, to the core and wakes it.
     fn tell(&self, answer: Option<Completion>) {
         if let Some(answer) = answer {
@@ -213,7 +228,7 @@ impl FolderState {
     /// Opens the file for decryption. Returns `None` if the folder is not encrypted.
     fn decryptor(&self, name: Name) -> io::Result<Option<Decryptor>> {
         let open = |keys| {
-            EncryptedFile::open(File::open(self.path_of(name))?, Some(name))?.with_keys(keys)
+            EncryptedFile::open(File::open(self.found_path(name))?, Some(name))?.with_keys(keys)
         };
         self.keys.as_ref().map(open).transpose()
     }
@@ -224,7 +239,7 @@ impl FolderState {
         if let Some(map) = readers.get(&name).and_then(Weak::upgrade) {
             return Ok(map);
         }
-        let map = self.map(&self.path_of(name), name)?;
+        let map = self.map(&self.found_path(name), name)?;
         readers.insert(name, Arc::downgrade(&map));
         Ok(map)
     }
@@ -255,6 +270,9 @@ enum Command {
     Remove(Name),
     Cool(Name),
     Read(Name, u64, usize, u64),
+    ReadSome(Name, u64, usize, u64),
+    Retire(Name),
+    Evict(Name),
     /// Records whether a chapter passed its verification.
     Judge(Name, bool),
 }
@@ -339,6 +357,15 @@ impl FolderArchive {
     pub const fn trusting_unchanged(mut self, trusts: bool) -> Self {
         self.trusts_unchanged = trusts;
         self
+    }
+
+    fn begin_read(&mut self, bytes: usize, read: Command) -> bool {
+        let has_room = self.reads < READS_MAX && bytes <= PIECE_BYTES_MAX;
+        if has_room {
+            self.reads += 1;
+            self.command(read);
+        }
+        has_room
     }
 
     fn order(&self, order: Order) {
@@ -493,12 +520,30 @@ impl Archive for FolderArchive {
     }
 
     fn read(&mut self, _now_ns: u64, name: Name, offset: u64, bytes: usize, token: u64) -> bool {
-        if self.reads >= READS_MAX || bytes > PIECE_BYTES_MAX {
-            return false;
-        }
-        self.reads += 1;
-        self.command(Command::Read(name, offset, bytes, token));
-        true
+        self.begin_read(bytes, Command::Read(name, offset, bytes, token))
+    }
+
+    fn read_some(
+        &mut self,
+        _now_ns: u64,
+        name: Name,
+        offset: u64,
+        bytes: usize,
+        token: u64,
+    ) -> bool {
+        self.begin_read(bytes, Command::ReadSome(name, offset, bytes, token))
+    }
+
+    fn retire(&mut self, _now_ns: u64, name: Name) {
+        self.command(Command::Retire(name));
+    }
+
+    fn retire_now(&mut self, name: Name) -> Result<(), ArchiveError> {
+        unless_missing(self.state.retire(name))
+    }
+
+    fn evict(&mut self, _now_ns: u64, name: Name) {
+        self.command(Command::Evict(name));
     }
 
     fn has_lost(&mut self) -> bool {
@@ -661,10 +706,28 @@ fn perform(
             judge(state, name, is_sound);
             None
         }
-        Command::Read(name, offset, bytes, token) => {
-            let read = read(state, name, offset, bytes);
+        Command::Retire(name) => {
+            // A file that stays listed can still be read, and the next start retires it.
+            let _ = state.retire(name);
+            None
+        }
+        Command::Evict(name) => {
+            evict(state, name);
+            None
+        }
+        Command::Read(name, offset, bytes, token)
+        | Command::ReadSome(name, offset, bytes, token) => {
+            let may_end = matches!(command, Command::ReadSome(..));
+            let read = read(state, name, (offset, bytes), may_end);
             Some(Completion::Read(token, read.map_err(|error| fault(&error))))
         }
+    }
+}
+
+/// Removes a retired file. A reader may still have mapped it, so it is not truncated in steps.
+fn evict(state: &FolderState, name: Name) {
+    if fs::remove_file(retired::path(&state.path, name)).is_ok() {
+        retired::tidy(&state.path, name);
     }
 }
 
@@ -816,12 +879,28 @@ fn unless_missing(removed: io::Result<()>) -> Result<(), ArchiveError> {
     }
 }
 
-fn read(state: &FolderState, name: Name, offset: u64, bytes: usize) -> io::Result<Bytes> {
+/// Reads a part of a file. If `may_end`, the part is shortened to what the file has.
+fn read(
+    state: &FolderState,
+    name: Name,
+    (offset, bytes): (u64, usize),
+    may_end: bool,
+) -> io::Result<Bytes> {
+    let within = |length: u64| match may_end {
+        true => (
+            offset.min(length),
+            length.saturating_sub(offset).min(bytes as u64) as usize,
+        ),
+        false => (offset, bytes),
+    };
     if let Some(file) = state.decryptor(name)? {
+        let (offset, bytes) = within(file.bytes());
         return file.read(offset, bytes).map(Bytes::from);
     }
+    let file = File::open(state.found_path(name))?;
+    let (offset, bytes) = within(file.metadata()?.len());
     let mut buffer = vec![0; bytes];
-    File::open(state.path_of(name))?.read_exact_at(&mut buffer, offset)?;
+    file.read_exact_at(&mut buffer, offset)?;
     Ok(Bytes::from(buffer))
 }
 

@@ -24,7 +24,10 @@ const EIO: i32 = 5;
 enum Pending {
     Piece(Name, Vec<u8>, Place),
     Remove(Name),
-    Read(Name, u64, usize, u64),
+    /// The flag is true if the read may end with the file.
+    Read(Name, u64, usize, u64, bool),
+    Retire(Name),
+    Evict(Name),
 }
 
 impl Pending {
@@ -32,7 +35,11 @@ impl Pending {
         match self {
             Self::Piece(name, piece, place) => Self::Piece(*name, piece.clone(), *place),
             Self::Remove(name) => Self::Remove(*name),
-            Self::Read(name, offset, bytes, token) => Self::Read(*name, *offset, *bytes, *token),
+            &Self::Read(name, offset, bytes, token, may_end) => {
+                Self::Read(name, offset, bytes, token, may_end)
+            }
+            Self::Retire(name) => Self::Retire(*name),
+            Self::Evict(name) => Self::Evict(*name),
         }
     }
 }
@@ -41,6 +48,8 @@ impl Pending {
 struct Inner {
     /// The finished files. Readers share their bytes, so a change makes a copy (copy-on-write).
     files: BTreeMap<Name, Arc<Vec<u8>>>,
+    /// The names of those files that are retired.
+    retired: BTreeSet<Name>,
     /// The unfinished files, each as a list of its pieces.
     partials: BTreeMap<Name, Vec<Vec<u8>>>,
     pending: VecDeque<(u64, Pending)>,
@@ -148,7 +157,10 @@ impl MemoryStore {
     /// Returns when the next step completes, so that a simulator can advance its clock.
     #[must_use]
     pub fn next_completion_ns(&self) -> Option<u64> {
-        self.lock().pending.front().map(|&(due_ns, _)| due_ns)
+        // Nobody waits for a step without a completion, so it happens at the next poll.
+        let is_awaited =
+            |one: &&(u64, Pending)| !matches!(one.1, Pending::Retire(_) | Pending::Evict(_));
+        self.lock().pending.iter().find(is_awaited).map(|one| one.0)
     }
 
     /// Simulates a power failure. A prefix of the pending steps, whose length is drawn from the
@@ -186,6 +198,7 @@ impl MemoryStore {
         let copy = Self::new(0);
         let mut inner = copy.lock();
         (inner.files, inner.partials) = (files, partials);
+        inner.retired.clone_from(&self.lock().retired);
         for pending in pending.into_iter().take(happened) {
             inner.happen(pending);
         }
@@ -199,14 +212,23 @@ impl MemoryStore {
         let mut inner = self.lock();
         inner.life += 1;
         inner.files.clear();
+        inner.retired.clear();
         inner.partials.clear();
         inner.pending.clear();
     }
 
-    /// Returns the names of the finished files in sorted order.
+    /// Returns the names of the finished files that are not retired, in sorted order.
     #[must_use]
     pub fn names(&self) -> Vec<Name> {
-        self.lock().files.keys().copied().collect()
+        self.lock().listed().map(|(name, _)| name).collect()
+    }
+
+    /// Returns the names and the lengths of the retired files, in sorted order.
+    #[must_use]
+    pub fn retired(&self) -> Vec<(Name, u64)> {
+        let inner = self.lock();
+        let with_length = |name: &Name| Some((*name, inner.files.get(name)?.len() as u64));
+        inner.retired.iter().filter_map(with_length).collect()
     }
 
     /// Returns the total size of the finished files in bytes.
@@ -234,8 +256,9 @@ impl MemoryStore {
     /// Replaces the files by those of `other`, as if the disk were swapped. No step may be pending.
     pub fn exchange(&self, other: &Self) {
         let files = other.lock().files.clone();
+        let retired = other.lock().retired.clone();
         let mut inner = self.lock();
-        inner.files = files;
+        (inner.files, inner.retired) = (files, retired);
         inner.partials.clear();
     }
 
@@ -244,11 +267,25 @@ impl MemoryStore {
     pub fn copy(&self) -> Self {
         let copy = Self::new(0);
         copy.lock().files = self.lock().files.clone();
+        copy.lock().retired = self.lock().retired.clone();
         copy
     }
 }
 
 impl Inner {
+    fn listed(&self) -> impl Iterator<Item = (Name, u64)> {
+        let listed = self
+            .files
+            .iter()
+            .filter(|(name, _)| !self.retired.contains(name));
+        listed.map(|(name, file)| (*name, file.len() as u64))
+    }
+
+    /// Removes a listed file, and returns whether there was one.
+    fn remove(&mut self, name: Name) -> bool {
+        !self.retired.contains(&name) && self.files.remove(&name).is_some()
+    }
+
     fn queue(&mut self, now_ns: u64, pending: Pending) {
         let (least, most) = self.latency_ns;
         let spread = (most - least).saturating_add(1);
@@ -302,16 +339,35 @@ impl Inner {
                 }
                 let file = Arc::new(whole(pieces));
                 self.files.insert(name, Arc::clone(&file));
+                self.retired.remove(&name);
                 Some(Completion::Finished(name, file))
             }
             Pending::Remove(name) => {
                 let result = failed.map_or(Ok(()), Err);
                 if result.is_ok() {
-                    self.files.remove(&name);
+                    self.remove(name);
                 }
                 Some(Completion::Removed(name, result))
             }
-            Pending::Read(name, offset, bytes, token) => {
+            Pending::Retire(name) => {
+                self.retired
+                    .extend(self.files.contains_key(&name).then_some(name));
+                None
+            }
+            Pending::Evict(name) => {
+                if self.retired.remove(&name) {
+                    self.files.remove(&name);
+                }
+                None
+            }
+            Pending::Read(name, offset, bytes, token, may_end) => {
+                let length = self
+                    .files
+                    .get(&name)
+                    .filter(|_| may_end)
+                    .map(|file| file.len() as u64);
+                let offset = length.map_or(offset, |length| offset.min(length));
+                let bytes = length.map_or(bytes, |length| bytes.min((length - offset) as usize));
                 let found = self.open().and_then(|()| self.read(name, offset, bytes));
                 self.read_bytes += found.as_ref().map_or(0, |found| found.len() as u64);
                 Some(Completion::Read(token, failed.map_or(found, Err)))
@@ -348,6 +404,14 @@ fn next_random(state: &mut u64) -> u64 {
 }
 
 impl MemoryArchive {
+    fn begin_read(&self, now_ns: u64, bytes: usize, read: Pending) -> bool {
+        let has_room = |inner: &MutexGuard<'_, Inner>| {
+            inner.waiting().1 < READS_MAX && bytes <= PIECE_BYTES_MAX
+        };
+        let inner = self.alive().filter(has_room);
+        inner.map(|mut inner| inner.queue(now_ns, read)).is_some()
+    }
+
     /// Locks the store. Returns `None` if a crash or a newer archive has ended this archive.
     fn alive(&self) -> Option<MutexGuard<'_, Inner>> {
         let inner = self.store.lock();
@@ -359,10 +423,7 @@ impl Archive for MemoryArchive {
     fn list_now(&mut self) -> Result<Vec<(Name, u64)>, ArchiveError> {
         let mut inner = self.store.lock();
         inner.partials.clear();
-        let files = inner.files.iter();
-        Ok(files
-            .map(|(name, file)| (*name, file.len() as u64))
-            .collect())
+        Ok(inner.listed().collect())
     }
 
     fn open_now(&mut self, name: Name) -> Result<Contents, ArchiveError> {
@@ -374,13 +435,13 @@ impl Archive for MemoryArchive {
     }
 
     fn remove_now(&mut self, name: Name) -> Result<(), ArchiveError> {
-        self.store.lock().files.remove(&name);
+        self.store.lock().remove(name);
         Ok(())
     }
 
     fn set_aside_now(&mut self, name: Name) -> Result<(), ArchiveError> {
         let mut inner = self.store.lock();
-        if inner.files.remove(&name).is_some() {
+        if inner.remove(name) {
             inner.set_aside.push(name);
         }
         Ok(())
@@ -434,14 +495,46 @@ impl Archive for MemoryArchive {
     }
 
     fn read(&mut self, now_ns: u64, name: Name, offset: u64, bytes: usize, token: u64) -> bool {
-        let Some(mut inner) = self.alive() else {
-            return false;
-        };
-        if inner.waiting().1 >= READS_MAX || bytes > PIECE_BYTES_MAX {
-            return false;
+        self.begin_read(
+            now_ns,
+            bytes,
+            Pending::Read(name, offset, bytes, token, false),
+        )
+    }
+
+    fn read_some(
+        &mut self,
+        now_ns: u64,
+        name: Name,
+        offset: u64,
+        bytes: usize,
+        token: u64,
+    ) -> bool {
+        self.begin_read(
+            now_ns,
+            bytes,
+            Pending::Read(name, offset, bytes, token, true),
+        )
+    }
+
+    fn retire(&mut self, now_ns: u64, name: Name) {
+        if let Some(mut inner) = self.alive() {
+            inner.queue(now_ns, Pending::Retire(name));
         }
-        inner.queue(now_ns, Pending::Read(name, offset, bytes, token));
-        true
+    }
+
+    fn retire_now(&mut self, name: Name) -> Result<(), ArchiveError> {
+        let mut inner = self.store.lock();
+        if inner.files.contains_key(&name) {
+            inner.retired.insert(name);
+        }
+        Ok(())
+    }
+
+    fn evict(&mut self, now_ns: u64, name: Name) {
+        if let Some(mut inner) = self.alive() {
+            inner.queue(now_ns, Pending::Evict(name));
+        }
     }
 
     fn poll(&mut self, now_ns: u64, completions: &mut Vec<Completion>) {

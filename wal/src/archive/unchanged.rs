@@ -118,6 +118,13 @@ impl Unchanged {
         self.note(name, None);
     }
 
+    /// Forgets a chapter that has left the folder, and records that if it was known.
+    pub(super) fn forget(&mut self, name: Name) {
+        if self.known.contains_key(&name) {
+            self.remove(name);
+        }
+    }
+
     /// Forgets all records. This is used when a chapter is damaged and it is unknown which one.
     pub(super) fn clear(&mut self) {
         self.known.clear();

@@ -1,10 +1,12 @@
 //! Writes the files of a replay into a core's archive, one at a time, and waits until each is
 //! durable.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use raft::old_history::INDEX_FILES;
 use raft::state_machine::{ChapterBytes, StateMachine};
+use shard::group::chapter_list::ChapterList;
 use shard::group::fault::Fault;
 use shard::group::manifest::{FileId, Manifest, chapter_name};
 use wal::archive::{
@@ -16,13 +18,15 @@ use super::ReplayError;
 use crate::runner::Store;
 
 /// The nanoseconds between two polls of an archive that is at work.
-const POLL_NS: u64 = 200_000;
+pub(super) const POLL_NS: u64 = 200_000;
 
 /// The source and the destination of the replays of one core.
 pub struct Files<'a> {
     pub(super) store: &'a Store,
     pub(super) archive: &'a mut dyn Archive,
     progress: &'a dyn Fn(u64),
+    /// False if the old history stays in the store, from which the new cluster reads it.
+    pub(super) copies_old_history: bool,
 }
 
 /// A file that is being written.
@@ -51,7 +55,19 @@ pub fn remove_all_but(archive: &mut dyn Archive, states: &[Manifest]) -> Result<
     let kept = BTreeSet::from_iter(kept.chain(states.iter().map(Manifest::name)));
     let all = archive.list_now()?;
     let mut others = all.iter().filter(|(name, _)| !kept.contains(name));
-    others.try_for_each(|(name, _)| archive.remove_now(*name))
+    // An interrupted run may have left chapters that have become old history since.
+    let firsts = states
+        .iter()
+        .map(|state| (state.group, state.chapters.listed().0));
+    let firsts = BTreeMap::from_iter(firsts);
+    others.try_for_each(|(name, _)| match firsts.get(&name.group) {
+        Some(first)
+            if name.kind == FileKind::Chapter && !(*first..INDEX_FILES).contains(&name.number) =>
+        {
+            archive.retire_now(*name)
+        }
+        _ => archive.remove_now(*name),
+    })
 }
 
 impl<'a> Files<'a> {
@@ -61,7 +77,15 @@ impl<'a> Files<'a> {
             store,
             archive,
             progress,
+            copies_old_history: true,
         }
+    }
+
+    /// Sets whether the history below the horizon is copied to the archive, which is the default.
+    #[must_use]
+    pub const fn copying_old_history(mut self, copies: bool) -> Self {
+        self.copies_old_history = copies;
+        self
     }
 
     pub(super) fn report(&self, bytes: u64) {

@@ -2,6 +2,7 @@
 
 use raft::ids::{EntryId, Index, NodeId};
 use raft::membership::Membership;
+use shard::group::chapter_list::{self, ChapterList};
 use shard::group::fault::{Fault, FaultKind};
 use shard::group::manifest::{FileId, Manifest};
 use shard::snapshot::restoring::restore_one;
@@ -77,7 +78,10 @@ impl<M: Machine> Replay<M> {
         let manifest = Manifest {
             digest: state.digest.to_native(),
             image: id(&state.snapshot),
-            chapters: state.chapters.iter().map(id).collect(),
+            chapters: chapter_list::starting_at(
+                state.first_chapter.to_native(),
+                state.chapters.iter().map(id),
+            ),
             ..manifest(self.group, name.index)
         };
         let fetched = fetch(files, state, &manifest, &old.chapters).await?;
@@ -135,7 +139,7 @@ async fn fetch(
         let (owner, is_known) = match name.kind {
             FileKind::Chapter => (
                 Owner::Chapter(name.number),
-                known.get(name.number as usize) == Some(&file),
+                known.chapter(name.number) == Some(file),
             ),
             _ => (Owner::Snapshot(state.index.to_native()), false),
         };

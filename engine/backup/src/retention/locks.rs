@@ -32,6 +32,9 @@ pub(super) async fn extend(
             stored => stored?,
         };
         let locks_chapters = chapters_locked_until(store, objects).await? < until;
+        if locks_chapters && stored.archive().first_chapter > 0 {
+            crate::old_history::lock(store, state.group, until).await?;
+        }
         let blocks = stored.archive().blocks();
         let blocks = blocks.filter(|(of, _)| locks_chapters || matches!(of, Owner::Snapshot(_)));
         let blocks = blocks.map(|(owner, block)| block.object(state.group, owner));

@@ -30,6 +30,9 @@ pub(super) enum Done {
     State(StateUpload, Result<(), UploadError>),
     /// Retention has found the highest index that may expire, which is `None` without a backup.
     Retention(Result<Option<u64>, ObjectError>),
+    /// The read or the upload of old history with this token has ended.
+    OldRead(u64, Result<Vec<u8>, ObjectError>),
+    OldUpload(u64, Result<(), ObjectError>),
 }
 
 /// A queue of procedures, each with its group, of which only the first ones run.
@@ -51,7 +54,7 @@ impl Queue {
         self.procedures.is_empty()
     }
 
-    fn push(&mut self, group: u64, procedure: impl Future<Output = Done> + 'static) {
+    pub(super) fn push(&mut self, group: u64, procedure: impl Future<Output = Done> + 'static) {
         self.procedures.push_back((group, Box::pin(procedure)));
     }
 
@@ -59,7 +62,7 @@ impl Queue {
         self.procedures.retain(|(of, _)| *of != group);
     }
 
-    fn poll(&mut self, context: &mut Context<'_>, done: &mut Vec<(u64, Done)>) {
+    pub(super) fn poll(&mut self, context: &mut Context<'_>, done: &mut Vec<(u64, Done)>) {
         let mut nth = 0;
         while nth < self.at_once
             && let Some((group, procedure)) = self.procedures.get_mut(nth)
@@ -93,7 +96,7 @@ impl<S: ObjectStore> Uploader<S> {
             } => self.begin_state(StateUpload::new(cluster as u64, *manifest, time)),
             Order::AbandonState => self.states.remove(group),
             Order::Piece(token, bytes) => self.files.answer(token, bytes),
-            _ => {}
+            order => self.order_old(group, order),
         }
     }
 
@@ -161,7 +164,13 @@ impl<S: ObjectStore> Uploader<S> {
     /// Polls the procedures, and handles the results of those that end.
     pub(super) fn run_procedures(&mut self, now: u64, wall: u64) {
         let mut done = Vec::new();
-        let mut queues = [&mut self.surveys, &mut self.states, &mut self.retentions];
+        let mut queues = [
+            &mut self.old_reads,
+            &mut self.surveys,
+            &mut self.old_uploads,
+            &mut self.states,
+            &mut self.retentions,
+        ];
         let all = poll_fn(|context| {
             (queues.iter_mut()).for_each(|queue| queue.poll(context, &mut done));
             Poll::Ready(())
@@ -182,6 +191,8 @@ impl<S: ObjectStore> Uploader<S> {
                 Done::Survey(term, result) => self.surveyed(group, term, result),
                 Done::State(upload, result) => self.state_ended(upload, &result),
                 Done::Retention(result) => self.retention_ended(group, result),
+                Done::OldRead(token, result) => self.old_read(group, token, result),
+                Done::OldUpload(token, result) => self.old_uploaded(group, token, result),
             }
         }
     }

@@ -20,7 +20,7 @@ use zerocopy::little_endian::U32;
 use crate::chapter::balances::Both;
 
 /// The number of rows between two entries of the offset table.
-const STRIDE: usize = 64;
+pub(crate) const STRIDE: usize = 64;
 
 /// The number of balances per row: four for each of the two accounts.
 const NUMBERS: usize = 8;

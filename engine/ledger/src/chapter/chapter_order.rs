@@ -5,6 +5,8 @@
 //! - Writing a top-tier index takes seconds, during which no rows could move from memory to disk.
 //!   From level 2 on, such an index is therefore split into parts that are written between later
 //!   tier-0 chapters.
+//! - From a group's first horizon on, volumes take the place of the upper tiers, and only tier-0
+//!   chapters follow.
 
 use crate::chapter::Name;
 use crate::records::limits::{FANOUT_BITS, PART, PART_EVERY, PARTS};
@@ -21,6 +23,9 @@ pub(crate) struct Shape {
     /// The number of top-tier indexes that are single files. Later ones are split into parts.
     /// `None` means that no index is split.
     pub(crate) whole: Option<u64>,
+    /// The number of tier-0 chapters after which no further index is written. It is `u64::MAX`
+    /// until the group has a horizon.
+    pub(crate) indexed: u64,
 }
 
 impl Shape {
@@ -28,19 +33,21 @@ impl Shape {
         Self {
             tiers: [0; PART + 1],
             whole,
+            indexed: u64::MAX,
         }
     }
 
     /// Returns the chapter counts just before the tier-0 chapter with ordinal `chapters`, when all
     /// indexes that precede it have been written.
-    fn after(&self, chapters: u64) -> Self {
+    pub(crate) fn after(&self, all: u64) -> Self {
+        let chapters = all.min(self.indexed);
         let highest = chapters / COVERED;
         let whole = self.whole.map_or(highest, |whole| whole.min(highest));
         let of_last = (chapters % COVERED / PART_EVERY + 1).min(PARTS as u64);
         let complete = (highest - whole).checked_sub(1);
         let parts = complete.map_or(0, |complete| complete * PARTS as u64 + of_last);
         Self {
-            tiers: [chapters, chapters >> FANOUT_BITS, whole, parts],
+            tiers: [all, chapters >> FANOUT_BITS, whole, parts],
             ..*self
         }
     }
@@ -138,7 +145,8 @@ impl Shape {
     /// Returns whether `number` names a tier-1 chapter that no complete top-tier index covers yet.
     pub(crate) fn joins_later(&self, number: u64) -> bool {
         let mut waiting = self.highest() << FANOUT_BITS..self.tiers[1];
-        waiting.any(|ordinal| self.number(Name { tier: 1, ordinal }) == number)
+        let is_it = |ordinal| self.number(Name { tier: 1, ordinal }) == number;
+        self.indexed == u64::MAX && waiting.any(is_it)
     }
 }
 
@@ -146,6 +154,7 @@ impl Shape {
 /// knows which top-tier indexes are split.
 pub(crate) fn may_have_number(name: Name, number: u64) -> bool {
     let [least, most] = [None, Some(0)].map(|whole| Shape::empty(whole).number(name));
+    let least = if name.tier == 0 { name.ordinal } else { least };
     (least..=most).contains(&number)
 }
 

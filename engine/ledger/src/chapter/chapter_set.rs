@@ -1,7 +1,8 @@
 //! The set of a group's attached chapters, and the searches over them.
 //!
 //! A search uses the highest-tier index that covers a row. It consults a lower tier only if a
-//! sparse index refers it there.
+//! sparse index refers it there. Once the oldest chapters are unmapped, the set has only the few
+//! tier-0 chapters above the horizon.
 
 use core::ops::{ControlFlow, Range};
 
@@ -29,6 +30,9 @@ pub(crate) enum Fetch {
 /// All chapters that were attached.
 pub(crate) struct ChapterSet {
     tiers: [Vec<Chapter>; PART + 1],
+    /// The number of tier-0 chapters that are no longer mapped. Unless it is 0, there are no others
+    /// than tier-0 chapters.
+    unmapped: usize,
     shape: Shape,
     row_bits: Option<u32>,
     /// The checksum of the newest chapter's footer.
@@ -41,6 +45,7 @@ impl ChapterSet {
     pub(crate) const fn new(row_bits: Option<u32>) -> Self {
         Self {
             tiers: [const { Vec::new() }; PART + 1],
+            unmapped: 0,
             shape: Shape::empty(None),
             row_bits,
             chain: 0,
@@ -60,6 +65,56 @@ impl ChapterSet {
     /// Sets how many top-tier indexes are single files; see [`Shape::whole`].
     pub(crate) const fn split_after(&mut self, whole: Option<u64>) {
         self.shape.whole = whole;
+    }
+
+    /// Sets after how many tier-0 chapters the indexes end; see [`Shape::indexed`].
+    pub(crate) const fn end_indexes_after(&mut self, chapters: u64) {
+        self.shape.indexed = chapters;
+    }
+
+    /// Returns whether every index that the group will ever write is attached.
+    pub(crate) fn has_all_indexes(&self) -> bool {
+        let indexed = self.shape.indexed;
+        indexed != u64::MAX && self.shape.count() >= self.shape.after(indexed).count()
+    }
+
+    /// Returns the number of the tier-0 chapter that begins with this row.
+    pub(crate) fn number_at(&self, row: usize) -> u64 {
+        self.shape.finished(row, self.row_bits).count()
+    }
+
+    /// Returns the number of rows that are in no mapped chapter any more.
+    #[inline]
+    pub(crate) fn first_row(&self) -> usize {
+        self.unmapped << self.row_bits.unwrap_or(0)
+    }
+
+    /// Returns the tier-0 chapter with this ordinal, if it is mapped.
+    pub(crate) fn mapped(&self, ordinal: u64) -> Option<&Chapter> {
+        self.tiers[0].get((ordinal as usize).checked_sub(self.unmapped)?)
+    }
+
+    pub(crate) fn mapped_count(&self) -> usize {
+        self.tiers.iter().map(Vec::len).sum()
+    }
+
+    /// Unmaps the tier-0 chapters before this row, and all indexes.
+    pub(crate) fn unmap_before(&mut self, row: usize) {
+        let count = (row >> self.row_bits.unwrap_or(0)) - self.unmapped;
+        self.tiers = [
+            self.tiers[0].split_off(count),
+            Vec::new(),
+            Vec::new(),
+            Vec::new(),
+        ];
+        (self.unmapped, self.rising) = (self.unmapped + count, RisingIds::new());
+    }
+
+    /// Makes an empty set begin with the chapter that has this row. `chain` is the checksum of the
+    /// footer before it.
+    pub(crate) fn start_at(&mut self, row: usize, chain: u128) {
+        self.shape = self.shape.finished(row, self.row_bits);
+        (self.unmapped, self.chain) = (row >> self.row_bits.unwrap_or(0), chain);
     }
 
     /// Returns the checksum of the newest footer. Footers form a hash chain, so it covers all
@@ -97,11 +152,14 @@ impl ChapterSet {
         }
         self.chain = footer.checksum.get();
         self.id_max = self.id_max.max(footer.id_max.get());
+        self.shape.add(chapter.name());
+        if chapter.name().tier > 0 && self.unmapped > 0 {
+            return Ok(());
+        }
         if chapter.name().tier == 1 && chapter.omits_ids() {
             let lower = &self.tiers[0][self.tiers[1].len() << FANOUT_BITS..];
             lower.iter().for_each(|lower| self.rising.add(lower));
         }
-        self.shape.add(chapter.name());
         self.tiers[chapter.name().tier].push(chapter);
         Ok(())
     }
@@ -112,9 +170,11 @@ impl ChapterSet {
     /// Fails if no attached chapter has the same footer.
     pub(crate) fn replace(&mut self, chapter: Chapter) -> Result<(), RestoreError> {
         let name = chapter.name();
-        let place = name
-            .ordinal
-            .checked_sub(self.shape.first_ordinal(name.tier));
+        if self.unmapped > 0 && (name.tier > 0 || name.ordinal < self.unmapped as u64) {
+            return Ok(());
+        }
+        let first = self.shape.first_ordinal(name.tier) + self.unmapped as u64;
+        let place = name.ordinal.checked_sub(first);
         let place = place.and_then(|place| self.tiers[name.tier].get_mut(place as usize));
         let place = place.filter(|one| one.footer() == chapter.footer());
         *place.ok_or(RestoreError::Malformed(0))? = chapter;
@@ -130,7 +190,10 @@ impl ChapterSet {
     #[inline]
     pub(crate) fn home(&self, row: usize) -> (&Chapter, usize) {
         let row_bits = self.row_bits.unwrap_or(0);
-        (&self.tiers[0][row >> row_bits], row & ((1 << row_bits) - 1))
+        (
+            &self.tiers[0][(row >> row_bits) - self.unmapped],
+            row & ((1 << row_bits) - 1),
+        )
     }
 
     /// Reads a row from its chapter.
@@ -175,8 +238,8 @@ impl ChapterSet {
         chapter.balances(place)
     }
 
-    /// Returns the number of the first row in chapters whose timestamp is at least `moment`, or the
-    /// number of such rows if all are older.
+    /// Returns the number of the first row in mapped chapters whose timestamp is at least `moment`,
+    /// or the number of rows in chapters if all are older.
     pub(crate) fn first_since(&self, moment: u64) -> usize {
         let chapters = &self.tiers[0];
         let chapter =
@@ -228,7 +291,8 @@ impl ChapterSet {
     /// Searches the chapters for an id and returns its row. It searches all rows before `end`, and
     /// may also search some later ones.
     pub(crate) fn find_id(&self, id: u128, end: usize) -> Option<usize> {
-        if id > self.id_max || end == 0 || is_planted(Mutant::IdsOfChaptersForgotten) {
+        if id > self.id_max || end <= self.first_row() || is_planted(Mutant::IdsOfChaptersForgotten)
+        {
             return None;
         }
         self.may_have(id, end)
@@ -266,7 +330,7 @@ impl ChapterSet {
     /// that the first one prefetched.
     #[inline]
     pub(crate) fn prefetch_id(&self, id: u128, end: usize, step: Fetch) {
-        if id > self.id_max || end == 0 {
+        if id > self.id_max || end <= self.first_row() {
             return;
         }
         let key = Key::new(Field::Id, id);

@@ -73,6 +73,17 @@ impl Shape {
         self.group(hash) / SLICE_GROUPS
     }
 
+    /// Returns the slice that a hash belongs to, and its group within that slice.
+    pub(crate) const fn locate(self, hash: u32) -> (usize, usize) {
+        (self.slice_of(hash), self.group(hash) % SLICE_GROUPS)
+    }
+
+    /// Returns whether an entry of a hash's group has that very hash.
+    #[inline]
+    pub(crate) const fn is_entry_of(self, entry: u32, hash: u32) -> bool {
+        (entry ^ self.entry(hash, 0)) >> self.place_bits == 0
+    }
+
     /// Returns which part of a split index holds this slice.
     pub(crate) const fn part_of(self, slice: usize) -> usize {
         slice / self.slices().div_ceil(PARTS)
@@ -160,7 +171,7 @@ impl<'a> HashIndex<'a> {
     pub(crate) fn has(&self, key: Key) -> bool {
         let (hash, shape) = (key.hash(), self.shape);
         let entries = self.entries(shape.group(hash)).unwrap_or(&[]);
-        let is_it = |entry: &U32| (entry.get() ^ shape.entry(hash, 0)) >> shape.place_bits == 0;
+        let is_it = |entry: &U32| shape.is_entry_of(entry.get(), hash);
         // A client can choose ids that all fall into one group, so a large group needs binary
         // search.
         match entries.len() {
@@ -189,6 +200,18 @@ impl<'a> HashIndex<'a> {
     #[inline]
     pub(crate) const fn place(&self, entry: u32) -> u32 {
         entry & ((1 << self.shape.place_bits) - 1)
+    }
+
+    /// Passes each hash that has entries to `take`, once and in ascending order.
+    pub(crate) fn each_hash(&self, mut take: impl FnMut(u32)) {
+        let (shape, in_slice) = (self.shape, self.shape.slice_groups());
+        for first in (0..shape.groups()).step_by(in_slice) {
+            for (group, entries) in (first as u32..).zip(self.groups(first..first + in_slice)) {
+                let rest = |entry: &U32| entry.get() >> shape.place_bits;
+                let hashes = entries.chunk_by(|one, next| rest(one) == rest(next));
+                hashes.for_each(|same| take(group << shape.rest_bits() | rest(&same[0])));
+            }
+        }
     }
 
     /// Returns the entries of each hash group in the range. The groups must belong to one slice.

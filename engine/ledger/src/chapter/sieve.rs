@@ -46,7 +46,7 @@ impl Sieve {
     /// chapters.
     #[inline]
     pub(crate) fn sift(&mut self, chapters: &ChapterSet, end: usize, events: &[Transfer]) {
-        if end == 0 || !(EVENTS_MIN..=EVENTS_MAX).contains(&events.len()) {
+        if end <= chapters.first_row() || !(EVENTS_MIN..=EVENTS_MAX).contains(&events.len()) {
             return;
         }
         let ends = [&events[0], &events[events.len() - 1]];
@@ -57,7 +57,7 @@ impl Sieve {
 
     /// Checks a list of ids like `sift`. It leaves out those beyond the size of a batch.
     pub(crate) fn sift_ids(&mut self, chapters: &ChapterSet, end: usize, ids: &[u128]) {
-        if end > 0 && ids.len() >= EVENTS_MIN {
+        if end > chapters.first_row() && ids.len() >= EVENTS_MIN {
             self.sift_all(chapters, end, ids.iter().copied().take(EVENTS_MAX));
         }
     }

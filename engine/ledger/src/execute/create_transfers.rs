@@ -337,7 +337,7 @@ impl TransferCreation<'_> {
         let posts = event.flags().has(TransferFlags::POST_PENDING_TRANSFER);
         let outcome = if posts { Ended::Posted } else { Ended::Voided };
         let pendings = &mut self.books.pendings;
-        pendings.resolve(*slot, ahead.pending_hash, outcome);
+        pendings.resolve(*slot, ahead.pending_hash, outcome, row.0 as usize + 1);
         if !is_planted(Mutant::ReservationKept) {
             self.books.release(reservation);
         }
@@ -408,14 +408,10 @@ impl TransferCreation<'_> {
         if !event.flags().has(TransferFlags::RESOLVING) {
             return new_transfer::compare(event, existing);
         }
-        let pending = self
-            .books
-            .transfers
-            .find_transfer(existing.pending_id.get());
-        let pending = self
-            .books
-            .transfers
-            .row(pending.expect("what a stored transfer resolved is stored"));
+        let transfers = &self.books.transfers;
+        let pending = transfers.find_transfer(existing.pending_id.get());
+        // Only a leader's faulty recall can hide it, and every replica would stop at that entry.
+        let pending = pending.map_or(*existing, |row| transfers.row(row));
         resolution::compare(event, existing, &pending)
     }
 

@@ -28,7 +28,8 @@ pub(crate) fn expire(books: &mut Books, digest: &mut Digest, times: Timestamps) 
         let reservation = books.pendings.reservation(slot);
         let pending = &reservation.transfer;
         let hash = books.hasher.hash(pending.id.get());
-        books.pendings.resolve(slot, hash, Ended::Expired);
+        let rows = books.transfers.len() + 1;
+        books.pendings.resolve(slot, hash, Ended::Expired, rows);
         books.release(&reservation);
         let (debit, credit) = (
             books.accounts.row(reservation.debit),

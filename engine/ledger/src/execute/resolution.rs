@@ -75,11 +75,12 @@ fn not_open(books: &Books, event: &Transfer) -> CreateTransferStatus {
     if let Err(status) = matches(event, event.flags(), &books.transfers.row(row)) {
         return status;
     }
-    match books.pendings.outcome(row) {
+    match books.outcome(row) {
         Some(Ended::Posted) => S::PendingTransferAlreadyPosted,
         Some(Ended::Voided) => S::PendingTransferAlreadyVoided,
         Some(Ended::Expired) => S::PendingTransferExpired,
-        None => unreachable!("a reservation is open or has an outcome"),
+        // Only a leader's faulty recall leads here, and every replica would stop at its entry.
+        None => S::PendingTransferNotFound,
     }
 }
 

@@ -198,6 +198,7 @@ impl Transacting<'_> {
                 self.books.transactions.add(&event);
             }
             self.books.transfers.keep(own.len());
+            self.books.note_promise();
         }
         broken
     }
@@ -257,6 +258,7 @@ impl Transacting<'_> {
         let (first, next) = (self.at.first, self.at.at(1));
         TransferCreation::new(self.books, self.digest, self.undo_log, &events).store_all(self.at);
         self.at = self.at.after(events.len());
+        self.books.note_promise();
         if let Some((event, status)) = broken {
             return Answer::new(State::Void, first).because(event, status);
         }
@@ -297,6 +299,12 @@ impl Transacting<'_> {
 }
 
 impl Books {
+    /// Records that the newest rows make or end reservations, which recalls must then follow.
+    fn note_promise(&mut self) {
+        let rows = self.transfers.len() as u64;
+        self.transfers.rows_mut().old_mut().promised_at = rows;
+    }
+
     /// Returns the record of a transaction, which for an open intent has no outcome yet.
     pub(crate) fn record_of(&self, number: u128) -> Option<Record> {
         self.find_record(number, Sifted::Maybe)
@@ -332,11 +340,13 @@ impl Books {
         parts.iter().map(of_part).collect()
     }
 
-    /// Returns a row that a transaction with a record must have.
+    /// Returns a row that a transaction with a record must have. A read that misses its page gets
+    /// an empty transfer instead, and is repeated.
     fn stored(&self, id: u128) -> (TransferRow, Transfer) {
         let row = self.transfers.find_transfer(id);
-        let row = row.expect("rows of a transaction that is known");
-        (row, self.transfers.row(row))
+        row.map_or((TransferRow(u64::MAX), Transfer::default()), |row| {
+            (row, self.transfers.row(row))
+        })
     }
 
     /// Returns true if the record was made for these events of the chain with this fingerprint.
@@ -374,7 +384,7 @@ impl Books {
             return Answer::new(state, now).because(event, status);
         }
         let (row, reservation) = self.stored(id(number, Part::Reservation, 0));
-        match self.pendings.outcome(row) {
+        match (reservation.id != 0).then(|| self.outcome(row)).flatten() {
             None => reserved(record, now),
             Some(Ended::Posted) if is_planted(Mutant::PostForgotten) => {
                 Answer::new(State::Void, now).because(0, 1)
@@ -386,7 +396,7 @@ impl Books {
             }
             Some(Ended::Voided | Ended::Expired) => {
                 let (_, void) = self.stored(id(number, Part::Void, 0));
-                let event = (void.user_data_64.get() - 1) as u32;
+                let event = void.user_data_64.get().wrapping_sub(1) as u32;
                 Answer::new(State::Void, void.timestamp.get())
                     .because(event, void.user_data_32.get())
             }
@@ -471,7 +481,7 @@ pub(crate) fn lacks_room(books: &Books, head: &Reserve, own: &[Transfer]) -> boo
 fn posted(first: u64, second: Option<u64>) -> Answer {
     Answer {
         skipped: second
-            .map_or(0, |second| (second - first - 1) as u32)
+            .map_or(0, |second| second.wrapping_sub(first + 1) as u32)
             .into(),
         ..Answer::new(State::Posted, first)
     }

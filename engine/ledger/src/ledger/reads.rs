@@ -1,6 +1,12 @@
 //! Begins the cursor of each read operation, and keeps it from one slice to the next.
+//!
+//! A slice that misses a page of old history is taken back as far as its first miss, and the read
+//! waits until the page is in the cache.
+
+use core::any::Any;
 
 use raft::ids::Index;
+use raft::old_history::Wait;
 use raft::state_machine::{QueryCost, QuerySlice, StateMachine};
 use zerocopy::IntoBytes;
 
@@ -12,6 +18,7 @@ use crate::query::{
 };
 use crate::records::mutants::{Mutant, is_planted};
 use crate::tables::cursors::{Cursor, Slice, Table, Ticket, View};
+use crate::volumes::loader::Missed;
 
 /// The state of a read between two slices. The index is that of its first slice.
 enum Paused {
@@ -19,6 +26,18 @@ enum Paused {
     Parked(Index, Table, Ticket),
     /// The read needs more than one slice, and begins when its table has room for its cursor.
     Waits(Table),
+    /// The read has missed a page before it could make its cursor.
+    Unbegun,
+}
+
+/// A paused read, and what its last slice has missed.
+struct Progress(Paused, Missed);
+
+/// Returns what a read has missed, if this is the progress of one.
+pub(super) fn missed(progress: &(dyn Any + Send)) -> Option<&Missed> {
+    progress
+        .downcast_ref::<Progress>()
+        .map(|progress| &progress.1)
 }
 
 /// Returns the largest reply that a read can have, and whether its work grows with the books. A
@@ -85,60 +104,147 @@ impl Ledger {
         }
     }
 
-    /// Answers a read in one slice. `body` is what `read` was parsed from.
+    /// Answers a read in one slice. `body` is what `read` was parsed from. The reply is empty if the
+    /// read needs old history that is not in the cache.
     pub(super) fn read(&self, read: &Read<'_>, body: &[u8], reply: &mut Vec<u8>) {
-        let is_done = self.begin_read(read).advance(&mut Slice {
-            books: &self.books,
-            body,
-            reply,
-            has_changed: false,
-            spend: &mut |_| true,
+        let start = reply.len();
+        let is_done = self.reading(|| {
+            self.begin_read(read).advance(&mut Slice {
+                books: &self.books,
+                body,
+                reply,
+                has_changed: false,
+                spend: &mut |_| true,
+            })
         });
         debug_assert!(is_done, "a cursor stops only when its slice is over");
+        if !self
+            .books
+            .transfers
+            .rows()
+            .old()
+            .reader
+            .take_missed()
+            .is_empty()
+        {
+            reply.truncate(start);
+        }
     }
 
     /// Performs one slice of a read; see `StateMachine::query_slice`.
-    pub(super) fn read_slice(&mut self, slice: QuerySlice<'_>) -> Option<Index> {
+    pub(super) fn read_slice(&mut self, mut slice: QuerySlice<'_>) -> Option<Index> {
+        let reader = &self.books.transfers.rows().old().reader;
+        let waits = |missed| reader.wait_of(missed) != Wait::None;
+        if slice
+            .progress
+            .as_deref()
+            .and_then(missed)
+            .is_some_and(waits)
+        {
+            return None;
+        }
         let paused = slice.progress.take().and_then(|any| any.downcast().ok());
-        let resumed = match paused.map(|paused: Box<Paused>| *paused) {
-            Some(Paused::Cursor(began, cursor)) => Some((began, cursor)),
+        let paused = match self.resume(paused.map(|paused: Box<Progress>| paused.0), &mut slice) {
+            Ok((began, cursor)) => match self.run_slice(began, cursor, &mut slice) {
+                Ok(index) => return Some(index),
+                Err(paused) => paused,
+            },
+            Err(paused) => paused,
+        };
+        let missed = self.books.transfers.rows().old().reader.take_missed();
+        *slice.progress = Some(Box::new(Progress(paused, missed)));
+        None
+    }
+
+    /// Returns the index of a read's first slice and its cursor, or the state in which it waits.
+    fn resume(
+        &mut self,
+        paused: Option<Paused>,
+        slice: &mut QuerySlice<'_>,
+    ) -> Result<(Index, Box<dyn Cursor>), Paused> {
+        match paused {
+            Some(Paused::Cursor(began, cursor)) => return Ok((began, cursor)),
             Some(Paused::Parked(began, table, ticket)) => {
-                let cursor = self.books.parked(table).take(&ticket);
-                cursor.map(|cursor| (began, cursor))
+                if let Some(cursor) = self.books.parked(table).take(&ticket) {
+                    return Ok((began, cursor));
+                }
             }
             Some(Paused::Waits(table)) if !self.books.parked(table).has_room() => {
-                *slice.progress = Some(Box::new(Paused::Waits(table)));
-                return None;
+                return Err(Paused::Waits(table));
             }
-            Some(Paused::Waits(_)) | None => None,
+            Some(Paused::Waits(_) | Paused::Unbegun) | None => {}
+        }
+        slice.reply.clear();
+        let Ok(Request::Read(read)) = Request::parse(slice.operation, slice.payload) else {
+            return Ok((slice.applied, known(Vec::new())));
         };
-        let (began, mut cursor) = match resumed {
-            Some(resumed) => resumed,
-            None => {
-                slice.reply.clear();
-                let Ok(Request::Read(read)) = Request::parse(slice.operation, slice.payload) else {
-                    return Some(slice.applied);
-                };
-                (slice.applied, self.begin_read(&read))
-            }
-        };
-        let is_done = cursor.advance(&mut Slice {
-            books: &self.books,
-            body: slice.payload,
-            reply: slice.reply,
-            has_changed: began != slice.applied && !is_planted(Mutant::SlicesMixMoments),
-            spend: slice.spend,
-        });
-        let paused = match cursor.view() {
-            View::Latest if is_done => return Some(slice.applied),
-            _ if is_done => return Some(began),
+        let reader = &self.books.transfers.rows().old().reader;
+        let misses = reader.misses();
+        let cursor = self.reading(|| self.begin_read(&read));
+        match reader.misses() == misses {
+            true => Ok((slice.applied, cursor)),
+            false => Err(Paused::Unbegun),
+        }
+    }
+
+    /// Runs a cursor, and returns the index that its reply shows or the state in which it pauses.
+    fn run_slice(
+        &mut self,
+        began: Index,
+        mut cursor: Box<dyn Cursor>,
+        slice: &mut QuerySlice<'_>,
+    ) -> Result<Index, Paused> {
+        let has_changed = began != slice.applied && !is_planted(Mutant::SlicesMixMoments);
+        let is_done = self.reading(|| self.advance_cursor(&mut cursor, slice, has_changed));
+        Err(match cursor.view() {
+            View::Latest if is_done => return Ok(slice.applied),
+            _ if is_done => return Ok(began),
             View::History | View::Latest => Paused::Cursor(began, cursor),
             View::Parked(table) if self.books.parked(table).has_room() => {
                 Paused::Parked(began, table, self.books.parked(table).park(cursor))
             }
             View::Parked(table) => Paused::Waits(table),
+        })
+    }
+
+    /// Advances a cursor by one slice, or by the steps of it that miss no page. Returns true if the
+    /// reply is complete.
+    fn advance_cursor(
+        &self,
+        cursor: &mut Box<dyn Cursor>,
+        slice: &mut QuerySlice<'_>,
+        has_changed: bool,
+    ) -> bool {
+        let (old, start) = (self.books.transfers.rows().old(), slice.reply.len());
+        let before = (old.rows() > 0).then(|| cursor.fork()).flatten();
+        let (misses, mut good_steps) = (old.reader.misses(), 0);
+        let advance =
+            |cursor: &mut dyn Cursor, reply: &mut Vec<u8>, spend: &mut dyn FnMut(usize) -> bool| {
+                let (books, body) = (&self.books, slice.payload);
+                cursor.advance(&mut Slice {
+                    books,
+                    body,
+                    reply,
+                    has_changed,
+                    spend,
+                })
+            };
+        let is_done = advance(&mut **cursor, slice.reply, &mut |cost| {
+            good_steps += usize::from(old.reader.misses() == misses);
+            (slice.spend)(cost) && !old.reader.is_saturated()
+        });
+        let Some(before) = before.filter(|_| old.reader.misses() != misses) else {
+            return is_done;
         };
-        *slice.progress = Some(Box::new(paused));
-        None
+        *cursor = before;
+        slice.reply.truncate(start);
+        // The cache has not changed since the first attempt, so these steps miss nothing again.
+        good_steps > 0
+            && old.reader.afresh(|| {
+                advance(&mut **cursor, slice.reply, &mut |_| {
+                    good_steps = good_steps.saturating_sub(1);
+                    good_steps > 0
+                })
+            })
     }
 }

@@ -48,6 +48,8 @@ const STEPS: usize = 4;
 struct Run {
     rows: Rows<u64, CHUNK>,
     samples: Rows<u128, SAMPLES>,
+    /// The position of the first entry that was not released. The rows of earlier ones may be gone.
+    live: usize,
     first: u128,
     last: u128,
     /// The cursor at which the last search ended. Unless it is empty, both of its entries are still
@@ -60,6 +62,7 @@ impl Run {
         Self {
             rows: Rows::new(),
             samples: Rows::new(),
+            live: 0,
             first: 0,
             last: 0,
             gap: Cell::new(Gap::NONE),
@@ -79,7 +82,7 @@ impl Run {
     }
 
     fn len(&self) -> usize {
-        self.rows.len() - self.rows.start()
+        self.rows.len() - self.live
     }
 
     /// Returns the row of an id, if this run contains the id.
@@ -135,7 +138,10 @@ impl Run {
                 high = middle;
             }
         }
-        let (mut low, mut high) = (low * SAMPLED, self.rows.len().min((low + 1) * SAMPLED));
+        let (mut low, mut high) = (
+            self.live.max(low * SAMPLED),
+            self.rows.len().min((low + 1) * SAMPLED),
+        );
         while high - low > 1 {
             let middle = usize::midpoint(low, high);
             if id_of(*self.rows.get(middle)) <= id {
@@ -156,14 +162,14 @@ impl Run {
         (after == id).then_some(row)
     }
 
-    /// Frees the entries for rows before `row`. Only complete chunks are freed, so some entries may
-    /// remain.
-    fn release_before(&mut self, row: u64) {
-        if self.rows.last().is_some_and(|last| *last < row) {
+    /// Drops the entries for rows before `row`, and frees the chunks that have no others.
+    fn release_before(&mut self, row: u64, id_of: impl Fn(u64) -> u128) {
+        if self.rows.last().is_none_or(|last| *last < row) {
             *self = Self::new();
+            return;
         }
         self.gap.set(Gap::NONE);
-        let (mut low, mut high) = (self.rows.start(), self.rows.len());
+        let (mut low, mut high) = (self.live, self.rows.len());
         while low < high {
             let middle = usize::midpoint(low, high);
             if *self.rows.get(middle) < row {
@@ -177,12 +183,14 @@ impl Run {
         self.rows.release_before(low);
         self.samples.release_before(low / SAMPLED);
         debug_assert_eq!(self.rows.start(), self.samples.start() * SAMPLED);
-        if self.samples.start() > 0 && self.samples.last().is_some() {
-            self.first = *self.samples.get(self.samples.start());
-        }
+        (self.live, self.first) = (low, id_of(*self.rows.get(low)));
     }
 
     fn pop(&mut self, id_of: impl Fn(u64) -> u128) {
+        if self.len() == 1 {
+            *self = Self::new();
+            return;
+        }
         self.gap.set(Gap::NONE);
         self.rows.pop();
         if self.rows.len().is_multiple_of(SAMPLED) {
@@ -252,7 +260,7 @@ impl IdRuns {
         for run in &self.runs {
             let place = run.gap.get().place + 1 + searches;
             let is_asked = id >= run.first && id <= run.last;
-            if is_asked && place >= run.rows.start() && place < run.rows.len() {
+            if is_asked && place >= run.live && place < run.rows.len() {
                 hint(*run.rows.get(place));
             }
         }
@@ -315,7 +323,7 @@ impl IdRuns {
         let count = if self.is_scattered { RUNS } else { 1 };
         for run in &mut self.runs[..count] {
             if run.len() <= PATIENCE {
-                rows.extend((run.rows.start()..run.rows.len()).map(|place| *run.rows.get(place)));
+                rows.extend((run.live..run.rows.len()).map(|place| *run.rows.get(place)));
                 *run = Run::new();
             }
         }
@@ -344,12 +352,11 @@ impl IdRuns {
         self.highest = self.highest.max(highest);
     }
 
-    /// Frees the entries for rows before `row`. Only complete chunks are freed, so some entries may
-    /// remain.
-    pub(crate) fn release_before(&mut self, row: u64) {
+    /// Drops the entries for rows before `row`, which are never read again.
+    pub(crate) fn release_before(&mut self, row: u64, id_of: impl Fn(u64) -> u128) {
         self.nearest_until = 0;
         for run in &mut self.runs {
-            run.release_before(row);
+            run.release_before(row, &id_of);
         }
     }
 

@@ -17,6 +17,7 @@ use crate::chapter::balances::Both;
 use crate::chapter::chapter_order::may_have_number;
 use crate::chapter::chapter_set::ChapterSet;
 use crate::chapter::event_row::EventRow;
+use crate::persist::snapshot::HorizonFrame;
 use crate::persist::snapshot::{
     Clock, End, FRAME_BYTES_MAX, FrameHead, Head, LANES_VERSION, LONG_BOOKS_VERSION, LongBooks,
     MAGIC, SAFE_RETRIES_VERSION, SNAPSHOT_VERSION, SPARSE_VERSION, Section,
@@ -26,8 +27,10 @@ use crate::records::limits::EVENT_ROWS_MAX;
 use crate::records::transfer::Transfer;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
+use crate::tables::horizon::Recalled;
 use crate::tables::intents::IntentHead;
 use crate::tables::partners::PartnerPayment;
+use crate::volumes::names::CHILD_BITS;
 
 /// A restore that is in progress.
 pub(crate) struct Restore {
@@ -39,6 +42,10 @@ pub(crate) struct Restore {
     section: Section,
     head: Option<Head>,
     end: Option<End>,
+    /// The first row of the chapters that the snapshot needs.
+    first_row: usize,
+    /// True once the books are prepared for the snapshot's rows.
+    has_begun_rows: bool,
     chapters: BTreeMap<u64, Chapter>,
     /// The section of the intents, which can be checked only when all other tables are complete.
     intents: Vec<u8>,
@@ -53,6 +60,8 @@ impl Restore {
             section: Section::Head,
             head: None,
             end: None,
+            first_row: 0,
+            has_begun_rows: false,
             chapters: BTreeMap::new(),
             intents: Vec::new(),
         }
@@ -127,6 +136,11 @@ impl Restore {
         }
         let elements = elements.to_vec();
         self.section = section;
+        if section.place() > Section::Horizon.place()
+            && !core::mem::replace(&mut self.has_begun_rows, true)
+        {
+            self.begin_rows(books, &self.head.ok_or(self.malformed())?)?;
+        }
         self.elements(books, section, &elements)
     }
 
@@ -145,7 +159,13 @@ impl Restore {
                 let long = LongBooks::read_from_bytes(elements).map_err(|_| malformed)?;
                 books.transfers.lengthen(long.whole.get());
                 books.raise_limits(&long.most);
-                return self.begin_rows(books, &self.head.ok_or(malformed)?);
+            }
+            Section::Horizon => return self.take_horizon(books, elements).ok_or(malformed),
+            Section::PackedAccounts => return unpack_accounts(books, elements, malformed),
+            Section::Recalled => {
+                let old = books.transfers.rows_mut().old_mut();
+                let rows = <[Recalled]>::ref_from_bytes(elements).unwrap_or_default();
+                rows.iter().for_each(|row| old.recall(row));
             }
             Section::End => {
                 let end = End::read_from_bytes(elements).map_err(|_| malformed)?;
@@ -165,16 +185,9 @@ impl Restore {
                     books.restore_limit(limit, rows, malformed)?;
                 }
             }
-            Section::ReservationOutcomes | Section::NumberedOutcomes => {
-                let outcomes = books.pendings.outcomes_mut();
+            Section::ReservationOutcomes | Section::NumberedOutcomes | Section::DatedOutcomes => {
                 for element in each {
-                    let (number, line) = element.split_last_chunk().ok_or(malformed)?;
-                    let number = number
-                        .try_into()
-                        .map_or(outcomes.len() as u64, u64::from_le_bytes);
-                    if !outcomes.restore(number, line, rows) {
-                        return Err(malformed);
-                    }
+                    restore_outcomes(books, element, rows).ok_or(malformed)?;
                 }
             }
             Section::Reservations => {
@@ -212,10 +225,28 @@ impl Restore {
         let packed_from = (head.packed_from.get() as usize).checked_sub(1);
         books.transfers.pack_from(packed_from);
         self.head = Some(head);
-        match head.version.get() {
-            LONG_BOOKS_VERSION.. => Ok(()),
-            _ => self.begin_rows(books, &head),
+        if head.version.get() >= SAFE_RETRIES_VERSION {
+            books.transfers.raise_ceiling();
         }
+        Ok(())
+    }
+
+    /// Returns `None` if the horizon does not fit the snapshot's head.
+    fn take_horizon(&mut self, books: &mut Books, elements: &[u8]) -> Option<()> {
+        let (frame, head) = (HorizonFrame::read_from_bytes(elements).ok()?, self.head?);
+        let (chapters, old) = books.transfers.rows_mut().chapters_and_old();
+        let (rows, row_bits) = (frame.horizon.rows.get(), chapters.row_bits()?);
+        let is_sound = head.version.get() >= SAFE_RETRIES_VERSION
+            && (1..head.rows.get()).contains(&rows)
+            && frame.first_row.get() <= rows
+            && (rows | frame.first_row.get()).is_multiple_of(1 << CHILD_BITS << row_bits)
+            && frame.indexed.get() <= head.rows.get() >> row_bits
+            && frame.promised_at.get() <= head.rows.get();
+        is_sound.then_some(())?;
+        chapters.end_indexes_after(frame.indexed.get());
+        (old.horizon, old.promised_at) = (frame.horizon, frame.promised_at.get());
+        self.first_row = frame.first_row.get() as usize;
+        Some(())
     }
 
     /// Validates the snapshot's row and chapter counts, and prepares the books for its rows. The
@@ -267,11 +298,22 @@ impl Restore {
         let empty = books.transfers.rows().chapter_set();
         let mut chapter_set = ChapterSet::new(empty.row_bits());
         chapter_set.split_after(empty.shape().whole);
-        for chapter in 0..head.chapters.get() {
+        chapter_set.end_indexes_after(empty.shape().indexed);
+        let first = chapter_set.number_at(self.first_row);
+        if first > 0 {
+            // The check of the last footer below covers this link and all later ones.
+            let chapter = self
+                .chapters
+                .get(&first)
+                .ok_or(RestoreError::MissingChapter(first))?;
+            chapter_set.start_at(self.first_row, chapter.footer().previous.get());
+        }
+        for chapter in first..head.chapters.get() {
             let bytes = self.chapters.remove(&chapter);
             chapter_set.add(bytes.ok_or(RestoreError::MissingChapter(chapter))?)?;
         }
         let complete = chapter_set.chain() == end.chain.get()
+            && (first == 0 || first < head.chapters.get())
             && books.accounts.len() as u64 == head.accounts.get()
             && books.transfers.len() as u64 == head.rows.get()
             && books.pendings.outcomes().len() as u64 == head.outcome_lines.get()
@@ -295,6 +337,39 @@ impl Restore {
         };
         Ok((clock, end.digest.get()))
     }
+}
+
+/// Restores the accounts of one packed block.
+fn unpack_accounts(
+    books: &mut Books,
+    frame: &[u8],
+    malformed: RestoreError,
+) -> Result<(), RestoreError> {
+    let (count, packed) = frame.split_first().ok_or(malformed)?;
+    let block = rows::Block::parse(packed, usize::from(*count)).ok_or(malformed)?;
+    let mut unpacked = vec![0; usize::from(*count) * rows::ROW_BYTES];
+    block.unpack(&mut unpacked);
+    let accounts = <[Account]>::ref_from_bytes(&unpacked).map_err(|_| malformed)?;
+    accounts
+        .iter()
+        .try_for_each(|account| books.accounts.restore(account, malformed))
+}
+
+/// Restores a line of outcomes, which may follow its number and its date.
+fn restore_outcomes(books: &mut Books, element: &[u8], rows: u64) -> Option<()> {
+    let (outcomes, (before, line)) = (books.pendings.outcomes_mut(), element.split_last_chunk()?);
+    let before = |at: usize| {
+        before
+            .as_chunks()
+            .0
+            .get(at)
+            .copied()
+            .map(u64::from_le_bytes)
+    };
+    let number = before(0).unwrap_or(outcomes.len() as u64);
+    outcomes
+        .restore(number, &(*line, before(1).unwrap_or(0)), rows)
+        .then_some(())
 }
 
 /// Opens the intents of a snapshot. Returns `None` if one is malformed.

@@ -4,13 +4,15 @@
 //! ```text
 //! head            160 bytes: the clock, the digest and the size of each table
 //! limits          32 bytes; from version 3 on
-//! accounts        128 bytes each, in the wire format
+//! horizon         72 bytes, if the group has one
+//! accounts        128 bytes each, in the wire format; from version 6 on packed in blocks
 //! credit limits   32 bytes each; from version 2 on
 //! outcomes        64 bytes for each 256 rows; from version 3 on numbered, and omitted if empty
 //! reservations    144 bytes for each slot, occupied or free
 //! partners        40 bytes for each payment with another region; from version 6 on
 //! undelegated     16 bytes for each transaction that can be withdrawn; from version 6 on
 //! intents         128 bytes for each intent and for each of its events; from version 6 on
+//! recalled        144 bytes for each row that the leader has recalled last
 //! rows            256 bytes for each row that is in no attached chapter, with its balances
 //! end             48 bytes: the digest after restoring, and the last chapter's checksum
 //! ```
@@ -34,7 +36,9 @@ use crate::execute::capacity::TableRows;
 use crate::records::transfer::Transfer;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
+use crate::tables::horizon::{Horizon, Recalled};
 use crate::tables::limit_table::LIMIT_BYTES;
+use crate::tables::outcomes::Form;
 use crate::tables::partners::PartnerPayment;
 
 /// The magic bytes at the start of a snapshot's head.
@@ -89,21 +93,29 @@ pub(crate) enum Section {
     PartnerPayments = 10,
     Undelegated = 11,
     Intents = 12,
+    Horizon = 13,
+    PackedAccounts = 14,
+    DatedOutcomes = 15,
+    Recalled = 16,
 }
 
 impl Section {
     /// All sections, in the order in which a snapshot contains them.
-    pub(crate) const ALL: [Self; 12] = [
+    pub(crate) const ALL: [Self; 16] = [
         Self::Head,
         Self::LongBooks,
+        Self::Horizon,
         Self::Accounts,
+        Self::PackedAccounts,
         Self::CreditLimits,
         Self::ReservationOutcomes,
         Self::NumberedOutcomes,
+        Self::DatedOutcomes,
         Self::Reservations,
         Self::PartnerPayments,
         Self::Undelegated,
         Self::Intents,
+        Self::Recalled,
         Self::Rows,
         Self::End,
     ];
@@ -123,6 +135,10 @@ impl Section {
             Self::LongBooks => size_of::<LongBooks>(),
             Self::ReservationOutcomes => 64,
             Self::NumberedOutcomes => 72,
+            Self::DatedOutcomes => 80,
+            Self::Horizon => size_of::<HorizonFrame>(),
+            Self::PackedAccounts => 1,
+            Self::Recalled => size_of::<Recalled>(),
             Self::Reservations => 144,
             Self::PartnerPayments => size_of::<PartnerPayment>(),
             Self::Undelegated => size_of::<U128>(),
@@ -207,6 +223,23 @@ pub(crate) struct LongBooks {
     pub(crate) whole: U64,
 }
 
+/// The content of the frame that describes the horizon.
+#[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct HorizonFrame {
+    pub(crate) horizon: Horizon,
+    /// See [`crate::tables::horizon::OldRows::promised_at`].
+    pub(crate) promised_at: U64,
+    /// See [`crate::chapter::chapter_order::Shape::indexed`].
+    pub(crate) indexed: U64,
+    /// The first row of the chapters that a restore of this snapshot needs.
+    pub(crate) first_row: U64,
+}
+
+/// The number of accounts in one packed block, which fits into a frame even if packing gains nothing.
+const PACKED_ACCOUNTS: usize =
+    (FRAME_BYTES_MAX - 1 - rows::HEADER_BYTES - rows::SLACK) / rows::ROW_BYTES;
+
 /// The content of a snapshot's last frame.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
@@ -229,12 +262,14 @@ const _: () = assert!(size_of::<End>() == 48);
 pub(crate) struct Snapshot {
     head: Head,
     long_books: Option<LongBooks>,
+    horizon: Option<HorizonFrame>,
     sparse_from: Option<u64>,
     /// The entries of the small tables that remain to be written. These tables were copied when the
     /// snapshot began.
     partner_payments: IntoIter<PartnerPayment>,
     undelegated: IntoIter<u128>,
     intents: IntoIter<Transfer>,
+    recalled: IntoIter<Recalled>,
     /// The ledger's digest when the snapshot began.
     digest: u128,
     /// The checksum of the last chapter that was attached when the snapshot began.
@@ -287,6 +322,9 @@ impl Snapshot {
         Self {
             head,
             long_books,
+            horizon: horizon(books),
+            recalled: Vec::from_iter(books.transfers.rows().old().all_recalled().copied())
+                .into_iter(),
             sparse_from,
             partner_payments: Vec::from_iter(books.partners.all().copied()).into_iter(),
             undelegated: Vec::from_iter(books.transactions.undelegated.clone()).into_iter(),
@@ -329,25 +367,48 @@ impl Snapshot {
         self.out.clear();
         self.handed = 0;
         self.out.extend_from_slice(&[0; size_of::<FrameHead>()]);
+        let any = self.append_elements(books, section);
+        if self.out.len() > size_of::<FrameHead>() {
+            self.seal(section);
+        } else {
+            self.out.clear();
+        }
+        if !any {
+            self.section = Section::ALL.get(section.place() + 1).copied();
+        }
+    }
+
+    /// Appends the elements of one frame, and returns whether the section may have more.
+    fn append_elements(&mut self, books: &mut Books, section: Section) -> bool {
         let count = section.in_frame();
         let out = &mut self.out;
-        let any = match section {
+        match section {
             Section::Head => {
                 out.extend_from_slice(self.head.as_bytes());
                 false
             }
+            Section::Horizon => {
+                out.extend_from_slice(self.horizon.as_slice().as_bytes());
+                false
+            }
+            Section::Accounts if self.head.version >= SAFE_RETRIES_VERSION => false,
             Section::Accounts => books.accounts.take_frozen(count, |account| {
                 out.extend_from_slice(account.as_bytes());
             }),
+            Section::PackedAccounts => pack_accounts(books, out),
+            Section::Recalled => take(&mut self.recalled, count, out),
             Section::CreditLimits => books.credit_limits.take_frozen(count, out),
             Section::LongBooks => {
                 out.extend_from_slice(self.long_books.as_slice().as_bytes());
                 false
             }
-            Section::ReservationOutcomes | Section::NumberedOutcomes => {
-                let numbered = section == Section::NumberedOutcomes;
-                let outcomes = books.pendings.outcomes_mut();
-                numbered == self.long_books.is_some() && outcomes.take_frozen(count, numbered, out)
+            Section::ReservationOutcomes | Section::NumberedOutcomes | Section::DatedOutcomes => {
+                let (own, form) = match (&self.long_books, &self.horizon) {
+                    (None, _) => (Section::ReservationOutcomes, Form::Plain),
+                    (_, None) => (Section::NumberedOutcomes, Form::Numbered),
+                    _ => (Section::DatedOutcomes, Form::Dated),
+                };
+                section == own && books.pendings.outcomes_mut().take_frozen(count, form, out)
             }
             Section::Reservations => books.pendings.take_frozen(count, out),
             Section::PartnerPayments => take(&mut self.partner_payments, count, out),
@@ -369,14 +430,6 @@ impl Snapshot {
                 out.extend_from_slice(end.as_bytes());
                 false
             }
-        };
-        if self.out.len() > size_of::<FrameHead>() {
-            self.seal(section);
-        } else {
-            self.out.clear();
-        }
-        if !any {
-            self.section = Section::ALL.get(section.place() + 1).copied();
         }
     }
 
@@ -409,6 +462,30 @@ fn version(books: &Books, clock: &Clock) -> u32 {
     } else {
         SNAPSHOT_VERSION
     }
+}
+
+fn horizon(books: &Books) -> Option<HorizonFrame> {
+    let (table, old) = (books.transfers.rows(), books.transfers.rows().old());
+    (old.rows() > 0).then(|| HorizonFrame {
+        horizon: old.horizon,
+        promised_at: old.promised_at.into(),
+        indexed: table.chapter_set().shape().indexed.into(),
+        first_row: (table.first_kept() as u64).into(),
+    })
+}
+
+/// Appends the number of the next accounts and their packed block. Returns false if none were left.
+fn pack_accounts(books: &mut Books, out: &mut Vec<u8>) -> bool {
+    let mut accounts: Vec<rows::Row> = Vec::with_capacity(PACKED_ACCOUNTS);
+    (books.accounts).take_frozen(PACKED_ACCOUNTS, |account| {
+        accounts.push(zerocopy::transmute!(*account))
+    });
+    if !accounts.is_empty() {
+        out.push(accounts.len() as u8);
+        rows::pack(&accounts, out);
+        out.extend_from_slice(&[0; rows::SLACK]);
+    }
+    !accounts.is_empty()
 }
 
 /// Returns the head and the events of each intent, in the order of their numbers.

@@ -43,6 +43,7 @@ pub(crate) fn balances_at(books: &Books) -> Box<dyn Cursor> {
 }
 
 /// The search for the last row that debits or credits an account before a moment.
+#[derive(Clone)]
 struct LastChange {
     walk: Walk,
     /// The timestamp of the account's creation.
@@ -166,6 +167,7 @@ fn counts(event: &EventRow, code: u16) -> bool {
 }
 
 /// Accumulates the sums of one period at a time, and appends them to the reply.
+#[derive(Clone)]
 struct Records {
     interval: u64,
     left: usize,

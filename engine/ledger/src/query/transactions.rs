@@ -38,6 +38,7 @@ pub(crate) fn open(filter: &OpenFilter) -> Box<dyn Cursor> {
     })
 }
 
+#[derive(Clone)]
 struct Listing {
     filter: OpenFilter,
     /// The lowest number that has not been passed, or `None` at the end.
@@ -91,6 +92,10 @@ impl Cursor for Listing {
             }
         }
         true
+    }
+
+    fn fork(&self) -> Option<Box<dyn Cursor>> {
+        Some(Box::new(self.clone()))
     }
 
     fn view(&self) -> View {

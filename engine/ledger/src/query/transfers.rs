@@ -92,7 +92,7 @@ pub(crate) fn balances(books: &Books, filter: &AccountFilter) -> Box<dyn Cursor>
 fn search_account(
     books: &Books,
     filter: AccountFilter,
-    append: impl Fn(&Books, TransferRow, &Transfer, &mut Vec<u8>) + Send + 'static,
+    append: impl Fn(&Books, TransferRow, &Transfer, &mut Vec<u8>) + Clone + Send + 'static,
 ) -> Box<dyn Cursor> {
     let Some(period) = filter.period() else {
         return known(Vec::new());
@@ -164,6 +164,7 @@ fn transfer_in(event: &EventRow) -> Option<Transfer> {
 }
 
 /// The number of results that a query may still return, which is never 0 at first.
+#[derive(Clone)]
 struct Left(usize);
 
 impl Left {

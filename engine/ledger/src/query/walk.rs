@@ -7,17 +7,19 @@ use core::ops::{ControlFlow, Range};
 use std::collections::VecDeque;
 
 use crate::chapter::event_row::EventRow;
-use crate::chapter::find_blocks::Key;
+use crate::chapter::find_blocks::{Key, each};
 use crate::query::{ROW, SEARCH};
 use crate::records::row::TransferRow;
 use crate::tables::books::Books;
 use crate::tables::common_values::Wanted;
 use crate::tables::cursors::Slice;
+use crate::volumes::reader::OldChapter;
 
 /// The number of adjacent rows that one step of a scan reads.
 pub(super) const STEP_ROWS: usize = 128;
 
 /// The rows that a search has not passed yet, and its direction.
+#[derive(Clone)]
 pub(super) struct Walk {
     pub(super) rows: Range<usize>,
     pub(super) reversed: bool,
@@ -45,6 +47,27 @@ impl Walk {
         }
     }
 
+    /// If the next row is in no mapped chapter, returns the next old chapter that may meet the
+    /// conditions, and its rows. Without such a chapter, those are all old rows that are left.
+    fn next_old<'a>(
+        &self,
+        books: &'a Books,
+        conditions: &[Vec<Key>],
+        are_common: bool,
+    ) -> Option<(Range<usize>, Option<OldChapter<'a>>)> {
+        let table = books.transfers.rows();
+        let unmapped = table.chapter_set().first_row();
+        let rows = (self.next() < unmapped).then(|| self.within(0..unmapped))?;
+        let chapter =
+            (table.old().reader).first_with((rows.clone(), self.reversed), conditions, are_common);
+        Some((
+            chapter
+                .as_ref()
+                .map_or(rows, |chapter| self.within(chapter.rows())),
+            chapter,
+        ))
+    }
+
     /// Moves past the rows of one step of a scan, and returns them. There must be a row left.
     pub(super) fn step(&mut self) -> Range<usize> {
         let first = self.next() / STEP_ROWS * STEP_ROWS;
@@ -64,9 +87,13 @@ impl Walk {
         let books = slice.books;
         let attached = books.transfers.rows().attached();
         while !self.rows.is_empty() {
-            let rows = self.within(books.indexed_with(self.next(), Some(key)));
-            let mut is_done = false;
-            let flow = books.visit(rows.clone(), key, self.reversed, |row| {
+            let old = self.next_old(books, &[vec![key]], false);
+            let rows = match &old {
+                Some((rows, _)) => rows.clone(),
+                None => self.within(books.indexed_with(self.next(), Some(key))),
+            };
+            let (mut is_done, reversed) = (false, self.reversed);
+            let step = |row| {
                 // An index may name a row twice in succession.
                 if !self.rows.contains(&row) {
                     return ControlFlow::Continue(());
@@ -77,7 +104,14 @@ impl Walk {
                     true => ControlFlow::Continue(()),
                     false => ControlFlow::Break(()),
                 }
-            });
+            };
+            let flow = match old {
+                Some((_, chapter)) => {
+                    let listed = chapter.map(|chapter| chapter.rows_with(key, rows.clone()));
+                    each(listed.into_iter().flatten(), reversed, step)
+                }
+                None => books.visit(rows.clone(), key, reversed, step),
+            };
             if flow.is_break() {
                 return is_done;
             }
@@ -91,6 +125,7 @@ impl Walk {
 }
 
 /// A search by ledger, code and amount, which scans the blocks that may have such transfers.
+#[derive(Clone)]
 pub(super) struct BlockWalk {
     walk: Walk,
     wanted: Wanted,
@@ -145,6 +180,17 @@ impl BlockWalk {
     fn find_blocks(&mut self, books: &Books) {
         let (walk, table) = (&mut self.walk, books.transfers.rows());
         let (chapters, reversed) = (table.chapter_set(), walk.reversed);
+        if let Some((rows, chapter)) = walk.next_old(books, &self.wanted.0, true) {
+            let blocks = chapter.map(|chapter| chapter.blocks_with(&self.wanted.0));
+            let blocks = blocks.into_iter().flatten().map(|block| walk.within(block));
+            let blocks = blocks.filter(|block| !block.is_empty());
+            self.blocks
+                .extend(blocks.map(|rows| Walk { rows, reversed }));
+            if reversed {
+                self.blocks.make_contiguous().reverse();
+            }
+            return walk.pass(&rows);
+        }
         let mut rows = walk.within(books.indexed_with(walk.next(), None));
         let mut queue = |rows| self.blocks.push_back(Walk { rows, reversed });
         if rows.start >= table.attached() {
@@ -162,6 +208,8 @@ pub(super) fn read(books: &Books, rows: Range<usize>, events: &mut Vec<EventRow>
     let table = books.transfers.rows();
     let border = table.attached().clamp(rows.start, rows.end);
     let chapters = table.chapter_set();
-    chapters.read(rows.start..border, |event| events.push(*event));
+    let mapped = chapters.first_row().clamp(rows.start, rows.end);
+    events.extend((rows.start..mapped).map(|row| table.old().row(row)));
+    chapters.read(mapped..border, |event| events.push(*event));
     events.extend((border..rows.end).map(|row| *table.get(TransferRow::new(row))));
 }

@@ -6,7 +6,8 @@
 //! - Limits bound the use of memory, but no memory is allocated in advance.
 
 pub use raft::levels::{
-    BACKUP_LEVEL, LANES_LEVEL, LONG_BOOKS_LEVEL, PACKING_LEVEL, SAFE_RETRIES_LEVEL, SPARSE_LEVEL,
+    BACKUP_LEVEL, HORIZON_LEVEL, LANES_LEVEL, LONG_BOOKS_LEVEL, PACKING_LEVEL, SAFE_RETRIES_LEVEL,
+    SPARSE_LEVEL,
 };
 pub(crate) use raft::levels::{CREDIT_LIMITS_LEVEL, TRANSACTIONS_LEVEL};
 use thiserror::Error;
@@ -62,9 +63,13 @@ pub const ROWS_MAX: usize = (1 << 31) - 2;
 /// of chapters. At that level, a transfer limit of [`ROWS_MAX`] is raised to this value.
 pub const TRANSFERS_MAX: usize = 1 << 40;
 
+/// The maximum number of transfers in a group from [`HORIZON_LEVEL`] on, which last nine years at a
+/// million a second. At that level, a transfer limit of [`TRANSFERS_MAX`] is raised to this value.
+pub const TRANSFERS_MAX_WITH_HORIZON: usize = 1 << 48;
+
 /// The maximum number of rows of all kinds. It is twice the number of transfers, because each
 /// transfer may also have an expiry row.
-pub(crate) const EVENT_ROWS_MAX: u64 = 2 * TRANSFERS_MAX as u64;
+pub(crate) const EVENT_ROWS_MAX: u64 = 2 * TRANSFERS_MAX_WITH_HORIZON as u64;
 
 /// The value of `transfers_max` in a cluster that was formatted without an explicit limit. From
 /// [`PACKING_LEVEL`] on it is treated as [`ROWS_MAX`], because transfers are then stored on disk.

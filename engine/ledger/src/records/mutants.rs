@@ -65,6 +65,18 @@ pub enum Mutant {
     RefusedForAnIntent,
     /// Every group that objects to a chain uses up its event's id, and not only the first.
     EveryObjectionSpends,
+    /// A search of the old history skips the oldest root.
+    RootSkipped,
+    /// A write that has waited is proposed although the horizon has moved since its search.
+    OldHorizonAccepted,
+    /// The outcome of a pending transfer is dropped before the row that ended it is old.
+    OutcomeDroppedEarly,
+    /// Old history leaves the disk before the store has it.
+    EvictsUnstored,
+    /// Old history stays on the disk although it exceeds the limit.
+    NeverEvicts,
+    /// The pages of old history are used without being verified.
+    PagesUnchecked,
 }
 
 #[cfg(feature = "mutants")]

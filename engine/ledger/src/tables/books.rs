@@ -21,8 +21,10 @@ use crate::records::row::TransferRow;
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::account_table::AccountTable;
 use crate::tables::cursors::{Parked, Table};
+use crate::tables::horizon::Horizon;
 use crate::tables::limit_table::CreditLimits;
 use crate::tables::open_transactions::OpenTransactions;
+use crate::tables::outcomes::Ended;
 use crate::tables::partners::Partners;
 use crate::tables::pending::{Pendings, Reservation, Slot};
 use crate::tables::transfer_table::{Counts, TransferTable};
@@ -112,6 +114,53 @@ impl Books {
         self.transfers.forget();
     }
 
+    /// Moves the horizon up, and drops what only the rows below it needed.
+    pub(crate) fn move_horizon(&mut self, horizon: Horizon) {
+        let rows = self.transfers.len();
+        let (chapters, old) = self.transfers.rows_mut().chapters_and_old();
+        if old.rows() == 0 {
+            // The row count decides, because replicas differ in how many chapters they have attached.
+            chapters.end_indexes_after((rows >> chapters.row_bits().unwrap_or(0)) as u64);
+            old.promised_at = rows as u64;
+            self.pendings.outcomes_mut().date_all(rows);
+        }
+        old.horizon = horizon;
+        old.forget_recalled();
+        self.pendings.outcomes_mut().drop_before(old.rows());
+        self.transfers.forget();
+    }
+
+    /// Returns how the pending transfer at this row ended, or `None` if it is open.
+    pub(crate) fn outcome(&self, row: TransferRow) -> Option<Ended> {
+        let old = self.transfers.rows().old();
+        match old.reading() {
+            Some(_) => self.outcome_before(row, &self.transfers.row(row), old.rows()),
+            None => (self.pendings.outcome(row)).or_else(|| old.recalled_outcome(row.0 as usize)),
+        }
+    }
+
+    /// Acts as [`Self::outcome`] in a read, and searches the volumes up to the row `end`.
+    pub(crate) fn outcome_before(
+        &self,
+        row: TransferRow,
+        pending: &Transfer,
+        end: usize,
+    ) -> Option<Ended> {
+        let id = pending.id.get();
+        self.pendings.outcome(row).or_else(|| {
+            self.pendings
+                .find(id, self.hasher.hash(id))
+                .is_none()
+                .then_some(())?;
+            let reader = &self.transfers.rows().old().reader;
+            Some(match reader.ending(pending, row.0 as usize..end)? {
+                row if row.kind() == RowKind::Expiry => Ended::Expired,
+                row if row.has(TransferFlags::POST_PENDING_TRANSFER) => Ended::Posted,
+                _ => Ended::Voided,
+            })
+        })
+    }
+
     /// Checks that the rows of a tier-0 chapter equal the corresponding rows in memory. Chapters of
     /// higher tiers always pass.
     pub(crate) fn check_rows(&self, chapter: &Chapter) -> Result<(), RestoreError> {
@@ -178,6 +227,7 @@ impl Books {
 
     /// Begins a copy-on-write snapshot of all tables whose rows can change.
     pub(crate) fn freeze(&mut self) {
+        self.transfers.pinned = self.transfers.rows().attached();
         self.accounts.freeze();
         self.pendings.freeze();
         self.credit_limits.freeze();
@@ -185,6 +235,7 @@ impl Books {
 
     /// Ends the snapshot and frees its copies.
     pub(crate) fn thaw(&mut self) {
+        self.transfers.pinned = usize::MAX;
         self.accounts.thaw();
         self.pendings.thaw();
         self.credit_limits.thaw();

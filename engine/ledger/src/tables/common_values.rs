@@ -64,7 +64,8 @@ const fn size_of_amount(amount: u128) -> u32 {
 
 /// The conditions of a search. Each condition is a list of keys, and a block must contain at least
 /// one key of every list.
-pub(crate) struct Wanted(Vec<Vec<Key>>);
+#[derive(Clone)]
+pub(crate) struct Wanted(pub(crate) Vec<Vec<Key>>);
 
 impl Wanted {
     /// Builds the conditions for a query. A ledger or code of 0 adds no condition, and neither does

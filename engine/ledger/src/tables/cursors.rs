@@ -56,6 +56,12 @@ pub(crate) trait Cursor: Send {
         View::History
     }
 
+    /// Returns a copy, from which the read continues if this cursor misses a page of old history.
+    /// A cursor that reads no history needs none.
+    fn fork(&self) -> Option<Box<dyn Cursor>> {
+        None
+    }
+
     /// Shows a parked cursor an account that is about to change.
     fn account_changes(&mut self, _row: usize, _account: &AccountState) {}
 
@@ -64,7 +70,11 @@ pub(crate) trait Cursor: Send {
     fn transaction_changes(&mut self, _number: u128, _since: Option<u64>) {}
 }
 
-impl<F: FnMut(&mut Slice<'_>) -> bool + Send> Cursor for F {
+impl<F: FnMut(&mut Slice<'_>) -> bool + Clone + Send + 'static> Cursor for F {
+    fn fork(&self) -> Option<Box<dyn Cursor>> {
+        Some(Box::new(self.clone()))
+    }
+
     fn advance(&mut self, slice: &mut Slice<'_>) -> bool {
         self(slice)
     }

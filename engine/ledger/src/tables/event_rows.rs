@@ -1,8 +1,8 @@
 //! The history of a group: its transfers, expiries and spent ids in time order, each with the
 //! balances after it.
 //!
-//! Older rows are in chapters and newer rows are in memory. No reply depends on where that boundary
-//! is.
+//! The newest rows are in memory, older ones in mapped chapters, and the oldest in volumes. No reply
+//! depends on where these boundaries are.
 //!
 //! - A row never changes after its command has finished. A failed chain removes the rows that it
 //!   added.
@@ -27,6 +27,8 @@ use crate::records::account::AccountFlags;
 use crate::records::filter::Period;
 use crate::records::row::TransferRow;
 use crate::records::transfer::TransferFlags;
+use crate::tables::horizon::OldRows;
+use crate::volumes::names::CHILDREN;
 
 /// A row that is aligned so that it occupies exactly two cache lines.
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout)]
@@ -36,6 +38,7 @@ struct Aligned(EventRow);
 /// All rows of a group.
 pub(crate) struct EventRows {
     chapter_set: ChapterSet,
+    old: OldRows,
     /// The number of rows in attached chapters, which is also the number of the first row in
     /// memory.
     attached: usize,
@@ -48,8 +51,9 @@ pub(crate) struct EventRows {
 }
 
 impl EventRows {
-    pub(crate) const fn new(row_bits: Option<u32>) -> Self {
+    pub(crate) fn new(row_bits: Option<u32>) -> Self {
         Self {
+            old: OldRows::new(row_bits),
             chapter_set: ChapterSet::new(row_bits),
             attached: 0,
             packed_from: None,
@@ -121,6 +125,31 @@ impl EventRows {
         &self.chapter_set
     }
 
+    #[inline]
+    pub(crate) const fn old(&self) -> &OldRows {
+        &self.old
+    }
+
+    pub(crate) const fn old_mut(&mut self) -> &mut OldRows {
+        &mut self.old
+    }
+
+    pub(crate) const fn chapters_and_old(&mut self) -> (&mut ChapterSet, &mut OldRows) {
+        (&mut self.chapter_set, &mut self.old)
+    }
+
+    /// Returns the first row of the chapters that a snapshot needs.
+    pub(crate) fn first_kept(&self) -> usize {
+        if !self.chapter_set.has_all_indexes() {
+            return 0;
+        }
+        // A replica that lags with its chapters keeps the newest, to which the next one is chained.
+        let size = CHILDREN << self.chapter_set.row_bits().unwrap_or(0);
+        self.old
+            .rows()
+            .min(self.attached.saturating_sub(1) / size * size)
+    }
+
     /// Attaches the next chapter, and frees the memory of its rows.
     pub(crate) fn attach_chapter(&mut self, chapter: Chapter) -> Result<(), RestoreError> {
         self.chapter_set.add(chapter)?;
@@ -140,7 +169,10 @@ impl EventRows {
     pub(crate) fn get(&self, row: TransferRow) -> RowRef<'_> {
         let row = row.0 as usize;
         if row < self.attached {
-            return RowRef::Read(self.chapter_set.row(row));
+            return RowRef::Read(match row < self.chapter_set.first_row() {
+                true => self.old.row(row),
+                false => self.chapter_set.row(row),
+            });
         }
         RowRef::InMemory(&self.rows.get(row).0)
     }
@@ -184,6 +216,12 @@ impl EventRows {
 
     /// Returns the balances of both accounts after a row.
     pub(crate) fn balances(&self, row: TransferRow) -> Both {
+        if (row.0 as usize) < self.chapter_set.first_row() {
+            let home = self.old.reader.home(row.0 as usize);
+            return home
+                .and_then(|home| home.balances(row.0 as usize))
+                .unwrap_or_default();
+        }
         if (row.0 as usize) < self.attached {
             return self.chapter_set.balances(row.0 as usize);
         }
@@ -260,6 +298,14 @@ impl EventRows {
 
     /// Returns the number of the first row whose timestamp is at least `moment`.
     fn first_since(&self, moment: u64) -> usize {
+        let unmapped = self.chapter_set.first_row();
+        if unmapped > 0
+            && moment <= self.old.horizon.timestamp_last.get()
+            && let Some(row) =
+                (self.old.reading()).and_then(|reader| reader.first_since(moment, unmapped))
+        {
+            return row;
+        }
         let in_chapters = self.chapter_set.first_since(moment);
         if in_chapters < self.attached {
             return in_chapters;

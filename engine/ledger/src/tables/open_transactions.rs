@@ -71,6 +71,16 @@ impl OpenTransactions {
         !self.promised.is_empty() && events.iter().any(is_held)
     }
 
+    /// Returns whether any reservation is open. Intents do not count.
+    pub(crate) fn has_reservations(&self) -> bool {
+        !self.promised.is_empty()
+    }
+
+    /// Returns whether an open reservation will get this id when it is posted.
+    pub(crate) fn is_promised(&self, id: u128) -> bool {
+        self.promised.contains(&id)
+    }
+
     /// Returns whether no transaction is open.
     pub(crate) fn is_empty(&self) -> bool {
         self.since.is_empty()

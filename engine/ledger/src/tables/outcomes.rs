@@ -1,14 +1,17 @@
-//! A sparse bitmap that permanently records how each pending transfer ended, in two bits per row.
+//! A sparse bitmap that records how each pending transfer ended, in two bits per row.
 //!
 //! A page of the bitmap exists only if a pending transfer in its range has ended.
 //!
 //! - A row without an outcome is either not a pending transfer or still open.
+//! - A line is dropped once the horizon has passed every row that set one of its outcomes. Those
+//!   rows are then found through the volumes.
 //! - An outcome is set once. Only the rollback of a failed chain clears it again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::records::limits::EVENTS_MAX;
+use crate::records::mutants::{Mutant, is_planted};
 use crate::records::row::TransferRow;
 
 /// The way in which a pending transfer ended.
@@ -22,39 +25,64 @@ pub(crate) enum Ended {
     Expired = 3,
 }
 
+impl Ended {
+    pub(crate) const fn from_number(number: u64) -> Option<Self> {
+        match number {
+            1 => Some(Self::Posted),
+            2 => Some(Self::Voided),
+            3 => Some(Self::Expired),
+            _ => None,
+        }
+    }
+}
+
 /// The number of outcomes in one 64-byte line.
 const PER_LINE: usize = 256;
 
 /// The number of lines in one page.
-const PAGE: usize = 1 << 10;
+const PAGE: usize = 1 << 6;
 
 /// One cache line of outcomes. Each byte holds four, with the first in the lowest bits.
 pub(crate) type Line = [u8; 64];
 
 const EMPTY: Line = [0; 64];
 
+/// A line, and a row number that is above those of all rows that set its outcomes.
+type Dated = (Line, u64);
+
+/// The form of the lines in a snapshot.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Form {
+    /// All lines, without their numbers.
+    Plain,
+    /// Each line follows its number, and empty lines other than the last are skipped.
+    Numbered,
+    /// Like `Numbered`, but the line's date comes between the two.
+    Dated,
+}
+
 /// The pages of the bitmap, keyed by page number. A page grows only as far as it is written.
 #[derive(Clone, Default)]
 struct Lines {
-    pages: BTreeMap<usize, Arc<Vec<Line>>>,
+    pages: BTreeMap<usize, Arc<Vec<Dated>>>,
     /// The number of lines up to and including the highest line that was written.
     len: usize,
 }
 
 impl Lines {
-    fn get(&self, line: usize) -> &Line {
+    fn get(&self, line: usize) -> &Dated {
         let page = self.pages.get(&(line / PAGE));
         page.and_then(|page| page.get(line % PAGE))
-            .unwrap_or(&EMPTY)
+            .unwrap_or(&(EMPTY, 0))
     }
 
     /// Returns a line for writing. It first copies the line's page if a snapshot shares it
     /// (copy-on-write).
-    fn get_mut(&mut self, line: usize) -> &mut Line {
+    fn get_mut(&mut self, line: usize) -> &mut Dated {
         self.len = self.len.max(line + 1);
         let page = Arc::make_mut(self.pages.entry(line / PAGE).or_default());
         if page.len() <= line % PAGE {
-            page.resize((line % PAGE + 1).next_power_of_two(), EMPTY);
+            page.resize((line % PAGE + 1).next_power_of_two(), (EMPTY, 0));
         }
         &mut page[line % PAGE]
     }
@@ -66,7 +94,7 @@ impl Lines {
         let mut lines =
             pages.flat_map(|(page, lines)| from.max(page * PAGE)..page * PAGE + lines.len());
         lines
-            .find(|line| *self.get(*line) != EMPTY)
+            .find(|line| self.get(*line).0 != EMPTY)
             .unwrap_or(self.len - 1)
     }
 }
@@ -84,18 +112,40 @@ pub(crate) struct ReservationOutcomes {
 impl ReservationOutcomes {
     pub(crate) fn get(&self, row: TransferRow) -> Option<Ended> {
         let (line, byte, shift) = place(row);
-        match self.lines.get(line)[byte] >> shift & 3 {
-            1 => Some(Ended::Posted),
-            2 => Some(Ended::Voided),
-            3 => Some(Ended::Expired),
-            _ => None,
-        }
+        Ended::from_number((self.lines.get(line).0[byte] >> shift & 3).into())
     }
 
-    pub(crate) fn set(&mut self, row: TransferRow, outcome: Option<Ended>) {
+    /// Sets or clears an outcome. `rows` must be above the number of the row that does so.
+    pub(crate) fn set(&mut self, row: TransferRow, outcome: Option<Ended>, rows: usize) {
         let (line, byte, shift) = place(row);
-        let byte = &mut self.lines.get_mut(line)[byte];
-        *byte = *byte & !(3 << shift) | outcome.map_or(0, |outcome| outcome as u8) << shift;
+        let (line, date) = self.lines.get_mut(line);
+        line[byte] =
+            line[byte] & !(3 << shift) | outcome.map_or(0, |outcome| outcome as u8) << shift;
+        *date = if *line == EMPTY {
+            0
+        } else {
+            (rows as u64).max(*date)
+        };
+    }
+
+    /// Gives all lines the same date, because snapshots from before the first horizon have none.
+    pub(crate) fn date_all(&mut self, rows: usize) {
+        let lines = self.lines.pages.values_mut().flat_map(Arc::make_mut);
+        lines.for_each(|(line, date)| *date = if *line == EMPTY { 0 } else { rows as u64 });
+    }
+
+    /// Drops the lines whose outcomes were all set by rows before `row`.
+    pub(crate) fn drop_before(&mut self, row: usize) {
+        let is_early = is_planted(Mutant::OutcomeDroppedEarly);
+        self.lines.pages.retain(|number, page| {
+            for at in 0..page.len() {
+                let is_old = is_early && (number * PAGE + at + 1) * PER_LINE <= row;
+                if page[at].1 != 0 && (page[at].1 <= row as u64 || is_old) {
+                    Arc::make_mut(page)[at] = (EMPTY, 0);
+                }
+            }
+            page.iter().any(|(line, _)| *line != EMPTY)
+        });
     }
 
     /// Returns the number of lines up to and including the highest line that was written.
@@ -114,19 +164,22 @@ impl ReservationOutcomes {
     }
 
     /// Appends up to `count` further lines of the snapshot to `out`, and returns false if none were
-    /// left. If `numbered` is true, each line is prefixed with its number, and empty lines other
-    /// than the last are skipped.
-    pub(crate) fn take_frozen(&mut self, count: usize, numbered: bool, out: &mut Vec<u8>) -> bool {
+    /// left.
+    pub(crate) fn take_frozen(&mut self, count: usize, form: Form, out: &mut Vec<u8>) -> bool {
         let first = self.taken;
         for _ in 0..count {
             if self.taken >= self.frozen.len {
                 break;
             }
-            if numbered {
+            if form != Form::Plain {
                 self.taken = self.frozen.next_used(self.taken);
                 out.extend_from_slice(&(self.taken as u64).to_le_bytes());
             }
-            out.extend_from_slice(self.frozen.get(self.taken));
+            let (line, date) = self.frozen.get(self.taken);
+            if form == Form::Dated {
+                out.extend_from_slice(&date.to_le_bytes());
+            }
+            out.extend_from_slice(line);
             self.taken += 1;
         }
         self.taken > first
@@ -134,14 +187,14 @@ impl ReservationOutcomes {
 
     /// Restores one line of a snapshot that has `rows` rows. Returns false if the line is out of
     /// order or lies beyond those rows.
-    pub(crate) fn restore(&mut self, number: u64, line: &Line, rows: u64) -> bool {
+    pub(crate) fn restore(&mut self, number: u64, line: &Dated, rows: u64) -> bool {
         // A failed chain may have created a line for rows that it then rolled back, so allow one
         // request's worth of extra rows.
         let lines = (rows + EVENTS_MAX as u64).div_ceil(PER_LINE as u64);
         let fits = (self.len() as u64..lines).contains(&number);
         if fits {
             self.lines.len = number as usize + 1;
-            if *line != EMPTY {
+            if line.0 != EMPTY {
                 *self.lines.get_mut(number as usize) = *line;
             }
         }
@@ -151,7 +204,7 @@ impl ReservationOutcomes {
     /// Returns the bytes of memory that the outcomes use.
     pub(crate) fn bytes(&self) -> usize {
         let lines: usize = self.lines.pages.values().map(|page| page.capacity()).sum();
-        lines * size_of::<Line>()
+        lines * size_of::<Dated>()
     }
 }
 
@@ -176,10 +229,10 @@ mod tests {
             (6, Ended::Expired),
             (1_000, Ended::Voided),
         ] {
-            outcomes.set(TransferRow(row), Some(outcome));
+            outcomes.set(TransferRow(row), Some(outcome), 0);
         }
-        outcomes.set(TransferRow(7), Some(Ended::Posted));
-        outcomes.set(TransferRow(7), None);
+        outcomes.set(TransferRow(7), Some(Ended::Posted), 0);
+        outcomes.set(TransferRow(7), None, 0);
         for row in 0..2_000 {
             let expected = match row {
                 5 => Some(Ended::Posted),

@@ -165,7 +165,8 @@ impl Pendings {
         transfers.filter(|transfer| transfer.flags().has(TransferFlags::PROMISE))
     }
 
-    /// Returns how the pending transfer at this row ended, or `None` if it has not.
+    /// Returns how the pending transfer at this row ended, or `None` if it has not, or if it did
+    /// so below the horizon.
     pub(crate) fn outcome(&self, row: TransferRow) -> Option<Ended> {
         self.outcomes.get(row)
     }
@@ -233,11 +234,12 @@ impl Pendings {
         slot
     }
 
-    /// Frees the slot of a pending transfer and records its outcome.
-    pub(crate) fn resolve(&mut self, slot: Slot, hash: u64, outcome: Ended) {
+    /// Frees the slot of a pending transfer and records its outcome. `rows` is the number of rows
+    /// including the one that ends it.
+    pub(crate) fn resolve(&mut self, slot: Slot, hash: u64, outcome: Ended, rows: usize) {
         let row = self.places.get(slot.0 as usize).row();
         self.close(slot, hash);
-        self.outcomes.set(row, Some(outcome));
+        self.outcomes.set(row, Some(outcome), rows);
     }
 
     /// Removes a pending transfer without recording an outcome, to roll back the chain that created
@@ -256,7 +258,7 @@ impl Pendings {
             ),
             "a chain reopens only what it resolved"
         );
-        self.outcomes.set(reservation.row, None);
+        self.outcomes.set(reservation.row, None, 0);
         self.open(reservation, hash);
     }
 
@@ -567,7 +569,7 @@ mod tests {
                     .unwrap();
                 model.remove(&victim);
                 let slot = pendings.find(victim.1.into(), hash(victim.1)).unwrap();
-                pendings.resolve(slot, hash(victim.1), Ended::Voided);
+                pendings.resolve(slot, hash(victim.1), Ended::Voided, 0);
                 assert_eq!(pendings.outcome(TransferRow(victim.1)), Some(Ended::Voided));
             }
             assert_eq!(pendings.next_expiry(), model.first().map(|first| first.0));
@@ -576,7 +578,7 @@ mod tests {
             let row = pendings.reservation(slot).row.0;
             assert_eq!(Some(row), model.pop_first().map(|first| first.1));
             assert_eq!(pendings.find(row.into(), hash(row)), Some(slot));
-            pendings.resolve(slot, hash(row), Ended::Expired);
+            pendings.resolve(slot, hash(row), Ended::Expired, 0);
             assert_eq!(pendings.find(row.into(), hash(row)), None);
         }
         assert!(model.is_empty());
@@ -591,7 +593,7 @@ mod tests {
         pendings.open(&one, hash(3));
         assert!(pendings.full());
         let slot = pendings.find(3, hash(3)).unwrap();
-        pendings.resolve(slot, hash(3), Ended::Posted);
+        pendings.resolve(slot, hash(3), Ended::Posted, 0);
         assert_eq!(pendings.due(u64::MAX), None);
         pendings.reopen(&one, hash(3));
         assert_eq!(pendings.due(9 * NANOS_PER_SECOND), Some(slot));

@@ -7,8 +7,8 @@
 //!
 //! - A row never changes once it is written. A failed chain removes the rows that it added.
 //! - An id occurs at most once, either as a transfer or as a spent id.
-//! - The in-memory indexes keep the id of a row on disk until a chapter above tier 0 indexes it.
-//!   They then evict it, a limited number of rows per command.
+//! - The in-memory indexes keep the id of a row on disk until a chapter above tier 0 indexes it or
+//!   the horizon passes it. They then evict it, a limited number of rows per command.
 //! - The number of transfers plus spent ids never exceeds the limit. Neither does the number of
 //!   expiries, because each ends one transfer.
 
@@ -30,11 +30,13 @@ use crate::records::credit_limit::CreditLimit;
 use crate::records::filter::Period;
 use crate::records::limits::{
     EVENTS_MAX, ROWS_MAX, TIMESTAMP_MAX, TRANSFERS_MAX, TRANSFERS_MAX_UNSAID,
+    TRANSFERS_MAX_WITH_HORIZON,
 };
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::row::{Record, TransferRow};
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::event_rows::EventRows;
+use crate::volumes::names::CHILDREN;
 
 /// The result of finding an id in the transfer table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +64,8 @@ pub(crate) struct TransferTable {
     rows: EventRows,
     counts: Counts,
     rows_max: usize,
+    /// The highest value to which `rows_max` may be raised at the group's level.
+    ceiling: usize,
     /// The number of rows that are set aside for resolving the reservations of open transactions.
     kept: u64,
     runs: IdRuns,
@@ -74,6 +78,8 @@ pub(crate) struct TransferTable {
     /// The number of rows that have been evicted from the in-memory indexes. Their ids are found in
     /// the chapters.
     forgotten: usize,
+    /// The first row that a snapshot in progress may still read, or the maximum if there is none.
+    pub(crate) pinned: usize,
 }
 
 /// The maximum number of rows that are evicted from the in-memory indexes after one command. It is
@@ -84,12 +90,16 @@ const FORGOTTEN_AT_ONCE: usize = (2 * EVENTS_MAX).next_multiple_of(TOGETHER);
 /// It keeps the list of partitions small enough for the CPU cache.
 const STRAYS_EXPECTED: usize = 1 << 23;
 
+/// The number of volumes below the horizon whose chapters stay mapped until their volumes are made.
+const VOLUMES_UNINDEXED_MAX: usize = 4;
+
 impl TransferTable {
     pub(crate) fn new(rows_max: usize, row_bits: Option<u32>, hasher: IdHasher) -> Self {
         Self {
             rows: EventRows::new(row_bits),
             counts: Counts::default(),
             rows_max,
+            ceiling: TRANSFERS_MAX,
             kept: 0,
             runs: IdRuns::new(),
             strays: IdIndex::new(row_bits.map_or(rows_max, |_| rows_max.min(STRAYS_EXPECTED))),
@@ -97,6 +107,7 @@ impl TransferTable {
             hasher,
             last_timestamp: 0,
             forgotten: 0,
+            pinned: usize::MAX,
         }
     }
 
@@ -196,14 +207,44 @@ impl TransferTable {
         })
     }
 
-    /// Returns the row of a transfer id or a spent id. It searches the in-memory indexes first, and
-    /// then the chapters.
+    /// Returns the row of a transfer id or a spent id. An entry that is being applied finds a row
+    /// below the horizon only if it was recalled, whether or not this replica still has it mapped.
     #[inline]
     fn find_row(&self, id: u128, hash: u64, sifted: Sifted) -> Option<TransferRow> {
+        let (found, old) = (self.find_above(id, hash, sifted), self.rows.old());
+        if id > old.horizon.id_max.get() || found.is_some_and(|row| row.0 as usize >= old.rows()) {
+            return found;
+        }
+        let Some(reader) = old.reading() else {
+            return old.recalled_id(id).map(TransferRow::new);
+        };
+        let unmapped = 0..self.rows.chapter_set().first_row();
+        found.or_else(|| Some(TransferRow::new(reader.find_id(id, unmapped)?.0)))
+    }
+
+    /// Returns the row with this id among those in memory and in mapped chapters.
+    pub(crate) fn find_mapped(&self, id: u128) -> Option<TransferRow> {
+        self.find_above(id, self.hasher.hash(id), Sifted::Maybe)
+    }
+
+    /// Returns the row up to which an id is searched in mapped chapters. Applying an entry skips them
+    /// if they all lie below the horizon, because it would ignore what they have.
+    #[inline]
+    fn searched_end(&self) -> usize {
+        let old = self.rows.old();
+        match self.forgotten <= old.rows() && old.reading().is_none() {
+            true => 0,
+            false => self.forgotten,
+        }
+    }
+
+    /// Searches the in-memory indexes first, and then the mapped chapters.
+    #[inline]
+    fn find_above(&self, id: u128, hash: u64, sifted: Sifted) -> Option<TransferRow> {
         if self.runs.surely_new(id) {
             return None;
         }
-        let older = || self.rows.chapter_set().find_id(id, self.forgotten);
+        let older = || self.rows.chapter_set().find_id(id, self.searched_end());
         debug_assert!(
             sifted == Sifted::Maybe || older().is_none(),
             "{id} is there"
@@ -253,13 +294,13 @@ impl TransferTable {
 
     /// Runs the batched id filter, which marks in `sieve` the events whose ids are in no chapter.
     pub(crate) fn sift(&self, events: &[Transfer], sieve: &mut Sieve) {
-        sieve.sift(self.rows.chapter_set(), self.forgotten, events);
+        sieve.sift(self.rows.chapter_set(), self.searched_end(), events);
     }
 
     /// Runs the batched id filter for a list of ids, and prefetches their buckets in memory.
     pub(crate) fn sift_ids(&self, ids: &[u128]) -> Sieve {
         let mut sieve = Sieve::UNSIFTED;
-        sieve.sift_ids(self.rows.chapter_set(), self.forgotten, ids);
+        sieve.sift_ids(self.rows.chapter_set(), self.searched_end(), ids);
         ids.iter().for_each(|id| self.prefetch_bucket(*id));
         sieve
     }
@@ -278,7 +319,7 @@ impl TransferTable {
             self.strays.prefetch(hash);
             if sifted == Sifted::Maybe {
                 let chapter_set = self.rows.chapter_set();
-                chapter_set.prefetch_id(id, self.forgotten, Fetch::Group);
+                chapter_set.prefetch_id(id, self.searched_end(), Fetch::Group);
             }
         }
     }
@@ -289,7 +330,7 @@ impl TransferTable {
     pub(crate) fn prefetch_entries(&self, id: u128, sifted: Sifted) {
         if !self.runs.surely_new(id) && sifted == Sifted::Maybe {
             let chapter_set = self.rows.chapter_set();
-            chapter_set.prefetch_id(id, self.forgotten, Fetch::Entries);
+            chapter_set.prefetch_id(id, self.searched_end(), Fetch::Entries);
         }
     }
 
@@ -407,11 +448,18 @@ impl TransferTable {
         }
     }
 
+    /// Switches to the limit on transfers of level 5.
+    pub(crate) fn raise_ceiling(&mut self) {
+        if core::mem::replace(&mut self.ceiling, TRANSFERS_MAX_WITH_HORIZON) == self.rows_max {
+            self.raise_limit(TRANSFERS_MAX_WITH_HORIZON);
+        }
+    }
+
     /// Raises the limit on transfers. Without chapters it is capped at [`ROWS_MAX`], because all
     /// ids must then fit into the in-memory indexes.
     pub(crate) fn raise_limit(&mut self, rows_max: usize) {
         let row_bits = self.rows.chapter_set().row_bits();
-        let most = row_bits.map_or(ROWS_MAX, |_| TRANSFERS_MAX);
+        let most = row_bits.map_or(ROWS_MAX, |_| self.ceiling);
         self.rows_max = self.rows_max.max(rows_max.min(most));
     }
 
@@ -422,6 +470,10 @@ impl TransferTable {
 
     pub(crate) const fn rows(&self) -> &EventRows {
         &self.rows
+    }
+
+    pub(crate) const fn rows_mut(&mut self) -> &mut EventRows {
+        &mut self.rows
     }
 
     /// Attaches the next chapter and frees the memory of its rows.
@@ -485,10 +537,13 @@ impl TransferTable {
     }
 
     /// Evicts a limited number of rows from the in-memory indexes, among those that a chapter above
-    /// tier 0 indexes. Newer rows stay, because the in-memory lookup is faster than searching up to
+    /// tier 0 indexes or the horizon has passed. Newer rows stay, because the in-memory lookup is faster than searching up to
     /// 31 tier-0 chapters.
     pub(crate) fn forget(&mut self) {
-        let merged = self.rows.chapter_set().merged_rows();
+        let merged = self
+            .rows
+            .first_kept()
+            .max(self.rows.chapter_set().merged_rows());
         if self.forgotten >= merged {
             return;
         }
@@ -514,7 +569,21 @@ impl TransferTable {
         }
         self.forgotten = end;
         self.stray_rows.release_before(end);
-        self.runs.release_before(TransferRow::new(end).0);
+        self.runs.release_before(end as u64, id_of(&self.rows));
+        self.unmap();
+    }
+
+    /// Unmaps the chapters below the horizon that neither the in-memory indexes nor the making of
+    /// volumes need any more.
+    pub(crate) fn unmap(&mut self) {
+        let kept = self.rows.first_kept().min(self.forgotten).min(self.pinned);
+        let (chapters, old) = self.rows.chapters_and_old();
+        let size = CHILDREN << chapters.row_bits().unwrap_or(0);
+        let unindexed = kept.saturating_sub(VOLUMES_UNINDEXED_MAX * size);
+        let first = kept.min(old.reader.trusted_rows()).max(unindexed) / size * size;
+        if first > chapters.first_row() {
+            chapters.unmap_before(first);
+        }
     }
 
     /// Removes the newest transfer, to roll back a failed chain.
@@ -531,6 +600,10 @@ impl TransferTable {
 
     /// Returns whether a transfer was created at this timestamp.
     pub(crate) fn has_timestamp(&self, timestamp: u64) -> bool {
+        let old = self.rows.old();
+        if old.rows() > 0 && timestamp <= old.horizon.timestamp_last.get() {
+            return old.has_recalled_timestamp(timestamp);
+        }
         let mut range = self.range_within(Period {
             first: timestamp,
             last: timestamp,

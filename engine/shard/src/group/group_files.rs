@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use raft::ids::Index;
 use wal::archive::{Contents, FileKind, Name};
 
+use crate::group::chapter_list::ChapterList;
 use crate::group::manifest::{FileId, Manifest, chapter_name};
 use crate::group::receipt::Receipt;
 use crate::group::sealed_segments::SealedSegments;
@@ -25,7 +26,7 @@ use crate::group::sealed_segments::SealedSegments;
 pub struct GroupFiles {
     /// The manifest of the newest durable state.
     pub manifest: Option<Manifest>,
-    /// The lengths and hashes of the finished chapters, indexed by chapter number.
+    /// The lengths and hashes of the finished chapters; see [`ChapterList`].
     pub chapters: Vec<FileId>,
     /// Durable files that the state machine does not use, but that a snapshot installation may
     /// reuse.
@@ -62,22 +63,27 @@ impl GroupFiles {
         self.has_receipt = true;
     }
 
+    /// Returns true if the newest snapshot is large, and the log has not yet grown by twice its size.
+    /// A transfer takes at most 128 bytes of log, so waiting keeps snapshots at 64 bytes a transfer.
+    pub(crate) fn is_snapshot_dear(&self) -> bool {
+        let bytes = self.manifest.as_ref().map_or(0, |one| one.image.length);
+        bytes >= crate::limits::SNAPSHOT_BYTES_DEAR && self.log_bytes < 2 * bytes
+    }
+
     /// Returns true if the manifest names chapters that the state machine does not have.
     pub(crate) fn lacks_chapters(&self) -> bool {
-        let named = self.manifest.as_ref().map_or(0, |one| one.chapters.len());
-        self.chapters.len() < named
+        let named = self.manifest.as_ref().map_or(0, |one| one.chapters.end());
+        self.chapters.end() < named
     }
 
     /// Returns the length and hash of the snapshot or chapter that is on the disk under this name.
     pub(crate) fn on_disk(&self, name: Name) -> Option<FileId> {
         let in_use = match (name.kind, &self.manifest) {
-            (FileKind::Chapter, _) => usize::try_from(name.number)
-                .ok()
-                .and_then(|number| self.chapters.get(number)),
-            (_, Some(manifest)) if manifest.snapshot_name() == name => Some(&manifest.image),
+            (FileKind::Chapter, _) => self.chapters.chapter(name.number),
+            (_, Some(manifest)) if manifest.snapshot_name() == name => Some(manifest.image),
             _ => None,
         };
-        in_use.or_else(|| self.strays.get(&name)).copied()
+        in_use.or_else(|| self.strays.get(&name).copied())
     }
 
     /// Lists the files of a state that are missing from the disk or have different content there.
@@ -92,8 +98,23 @@ impl GroupFiles {
     /// Moves all chapters to the list of unused files (`strays`), after the state machine was
     /// emptied.
     pub(crate) fn detach_chapters(&mut self, group: u64) {
-        let names = (0..).map(|number| chapter_name(group, number));
-        self.strays.extend(names.zip(self.chapters.drain(..)));
+        let named = |(number, file)| (chapter_name(group, number), file);
+        self.strays.extend(self.chapters.numbered().map(named));
+        self.chapters.clear();
+    }
+
+    /// Forgets the chapters before the one with the number `first`, and returns their names.
+    pub(crate) fn leave_out(&mut self, group: u64, first: u64) -> Vec<Name> {
+        let numbers = self.chapters.listed().0..first.min(self.chapters.end());
+        let mut names = Vec::from_iter(numbers.map(|number| chapter_name(group, number)));
+        self.chapters = self.chapters.between(first, u64::MAX);
+        let old = chapter_name(group, 0)..chapter_name(group, first);
+        names.extend(
+            self.strays
+                .extract_if(old, |_, _| true)
+                .map(|(name, _)| name),
+        );
+        names
     }
 
     /// Adopts a state as the group's own although some of its chapters are missing. The files of

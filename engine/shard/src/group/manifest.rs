@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!  0  4 B  "QRMF"          48  u32 membership bytes    64  file  the snapshot
-//!  4  u32  version: 1, 2   52  u32 chapters            88  file  each chapter, from number 0 on
+//!  4  u32  version: 1 to 3 52  u32 chapters            88  file  each chapter, see `chapter_list`
 //!  8  u64  group           56  u32 sealed segments     ..  each sealed segment: u64 first, u64 last, file
 //! 16  u64  index           60  u32 zero                ..  the membership as of the index, see raft::wire
 //! 24  u64  term                                        ..  u128 XXH3 of every byte before
@@ -22,6 +22,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use crate::group::chapter_list::ChapterList;
 use crate::limits;
 
 const MAGIC: [u8; 4] = *b"QRMF";
@@ -29,6 +30,8 @@ const VERSION: u32 = 1;
 /// The format version of a manifest whose membership includes a target configuration. Older
 /// binaries would otherwise report such a manifest as damaged.
 const VERSION_WITH_TARGET: u32 = 2;
+/// The format version of a manifest that leaves out the chapters below the horizon.
+const VERSION_WITH_GAP: u32 = 3;
 const DIGEST_BYTES: usize = size_of::<u128>();
 
 /// The length and hash that identify a file's content.
@@ -76,7 +79,7 @@ pub struct Manifest {
     pub membership: Membership,
     /// The length and hash of the snapshot file.
     pub image: FileId,
-    /// The chapters that the snapshot refers to, indexed by chapter number.
+    /// The chapters that the snapshot refers to; see [`ChapterList`].
     pub chapters: Vec<FileId>,
     /// The sealed segments with entries before the snapshot, in ascending order.
     pub sealed: Vec<SealedId>,
@@ -204,7 +207,7 @@ impl Manifest {
         if head.magic != MAGIC {
             return Err(malformed);
         }
-        if !(VERSION..=VERSION_WITH_TARGET).contains(&head.version.get()) {
+        if !(VERSION..=VERSION_WITH_GAP).contains(&head.version.get()) {
             return Err(ManifestError::Version(head.version.get()));
         }
         let (snapshot, rest) = WireFile::read_from_prefix(rest).map_err(|_| malformed)?;
@@ -244,6 +247,9 @@ impl Manifest {
     }
 
     fn version(&self) -> u32 {
+        if self.chapters.listed().0 > 0 {
+            return VERSION_WITH_GAP;
+        }
         let target = self.membership.target();
         target.map_or(VERSION, |_| VERSION_WITH_TARGET)
     }
@@ -262,8 +268,8 @@ impl Manifest {
 
     /// Returns the name, length and hash of each chapter, in order.
     pub fn chapter_files(&self) -> impl Iterator<Item = (Name, FileId)> + '_ {
-        let chapters = (0..).zip(&self.chapters);
-        chapters.map(|(number, file)| (chapter_name(self.group, number), *file))
+        let chapters = self.chapters.numbered();
+        chapters.map(|(number, file)| (chapter_name(self.group, number), file))
     }
 
     /// Returns the files that make up the state: first the chapters, then the snapshot.

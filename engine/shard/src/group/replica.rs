@@ -25,6 +25,7 @@ use crate::group::filling::Filling;
 use crate::group::group_files::GroupFiles;
 use crate::group::group_time::GroupTime;
 use crate::group::hard_state::{Base, HardStateRecord};
+use crate::group::recalls::Recalls;
 use crate::group::refetched::Refetched;
 use crate::group::shown_terms::ShownTerms;
 use crate::group::stall::Stall;
@@ -44,6 +45,8 @@ pub struct Replica<M> {
     pub window: Window,
     /// Write requests that were admitted but not yet proposed, in order of arrival.
     pub waiting: VecDeque<Request>,
+    /// Write requests that wait for old history before they can be proposed.
+    pub(crate) recalls: Recalls,
     /// Write requests that were proposed but not yet answered.
     pub asked: VecDeque<Asked>,
     /// The number of requests at the front of `asked` whose `durable` timestamp is set.
@@ -98,6 +101,8 @@ pub struct Replica<M> {
     /// The numbers of older chapters that stay in the page cache because the state machine will
     /// read them again.
     pub(crate) warm: Vec<u64>,
+    /// The index and the first chapter of each older snapshot in `files.retired`.
+    pub(crate) first_chapters: Vec<(u64, u64)>,
     /// The highest format level that was passed to the state machine.
     pub level: u8,
     /// True if every node can read packed entries, because all nodes have confirmed it or the log
@@ -280,6 +285,8 @@ impl<M> Replica<M> {
             compared_term: Term(0),
             may_be_new: false,
             warm: Vec::new(),
+            first_chapters: Vec::new(),
+            recalls: Recalls::default(),
             level: 0,
             packs: false,
             writes: 0,
@@ -434,6 +441,7 @@ impl<M> Replica<M> {
         asked.chain(
             waiting
                 .into_iter()
+                .chain(self.recalls.take_all())
                 .map(|request| (request.connection, request.head, false)),
         )
     }

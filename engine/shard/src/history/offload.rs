@@ -160,6 +160,11 @@ pub trait StoreClient {
         false
     }
 
+    /// Returns true if the client can read old history from a store that the cluster used before.
+    fn has_previous_store(&self) -> bool {
+        false
+    }
+
     /// Submits an order of a group's leader.
     fn order(&mut self, _group: u64, _order: Order) {}
 
@@ -211,6 +216,8 @@ pub(crate) struct Offloading {
     pub(crate) states_due: BTreeMap<u32, Index>,
     /// The store client's messages about states, each with the slot of its group.
     pub(crate) state_events: Vec<(u32, Event)>,
+    /// The store client's answers to orders about old history, each with its token.
+    pub(crate) old_answers: Vec<(u64, raft::old_history::FileAnswer)>,
 }
 
 impl Offloading {
@@ -321,6 +328,7 @@ impl Histories {
                     self.remove_sealed(context, slot, first, now);
                 }
             }
+            Event::Old(token, answer) => self.offloading.old_answers.push((token, answer)),
             event => self.offloading.state_events.push((slot, event)),
         }
     }

@@ -4,6 +4,7 @@
 //! ```text
 //! Survey -> Surveyed -> Accept or Refuse
 //! StoreState -> (Read -> Piece)* -> StateEnded
+//! ReadOld or StoreOld -> Old
 //! ```
 
 use bytes::Bytes;
@@ -93,6 +94,28 @@ pub enum Order {
     AbandonState,
     /// The answer to the [`Event::Read`] with this token, or `None` if the file cannot be read.
     Piece(u64, Option<Bytes>),
+    /// Reads a part of a file of old history. Followers may order this too.
+    ReadOld {
+        /// A number that the answer repeats.
+        token: u64,
+        /// True if the file is read from the store that the cluster used before.
+        is_previous: bool,
+        /// The file's number; see [`raft::old_history`].
+        file: u64,
+        /// The position of the part in the file.
+        offset: u64,
+        /// The length of the part, unless the file ends earlier.
+        bytes: usize,
+    },
+    /// Stores a file of old history, and reads it back.
+    StoreOld {
+        /// A number that the answer repeats.
+        token: u64,
+        /// The file's number.
+        file: u64,
+        /// The file's content, in consecutive pieces.
+        pieces: Vec<Vec<u8>>,
+    },
 }
 
 /// A message of the store client to a group's leader.
@@ -126,4 +149,6 @@ pub enum Event {
     },
     /// The offered segment that begins at this index is damaged on the node's disk.
     Damaged(u64),
+    /// The answer to the [`Order::ReadOld`] or [`Order::StoreOld`] with this token.
+    Old(u64, raft::old_history::FileAnswer),
 }

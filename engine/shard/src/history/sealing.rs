@@ -189,6 +189,18 @@ impl Histories {
         reach
     }
 
+    /// Returns a file of which the object store has a part, and the range of the rest, which is to be
+    /// sealed as a separate file.
+    fn cut<'a, I: Interfaces>(
+        &self,
+        context: &'a Context<'_, I>,
+        slot: u32,
+    ) -> Option<(&'a SealedSegment, (u64, u64))> {
+        let sealed = &context.groups.replicas[slot as usize].files.sealed;
+        let may_cut = self.offloading.has_store() && !self.offloading.is_under_way(slot);
+        (sealed.next_to_store()).filter(|(file, rest)| may_cut && *rest != (file.first, file.last))
+    }
+
     /// Returns a builder for the group's next segment, which takes its entries from existing
     /// segments or from the log.
     fn next_builder<I: Interfaces>(
@@ -203,11 +215,7 @@ impl Histories {
             return None;
         }
         let may_replace = !self.offloading.is_under_way(slot);
-        // If part of a file is in the object store, the rest is sealed as a separate file.
-        let cut = sealed.next_to_store().filter(|(file, rest)| {
-            let is_whole = *rest == (file.first, file.last);
-            may_replace && self.offloading.has_store() && !is_whole
-        });
+        let cut = self.cut(context, slot);
         let cut = cut.map(|(file, rest)| (rest, vec![file.clone()]));
         let joined = || {
             let joined = sealed.mergeable(limits::SEALED_MERGE_MIN, history.file_bytes);
@@ -252,10 +260,13 @@ impl Histories {
                 if now() < self.sealing.retry_at {
                     return Wants::Wait(Some(self.sealing.retry_at));
                 }
-                if !self.has_room(context, &history, now()) {
+                // A file that must be cut holds up the uploads, and only they can make room.
+                let has_room = self.has_room(context, &history, now());
+                let may_seal = |slot: &u32| has_room || self.cut(context, *slot).is_some();
+                let Some(at) = self.sealing.wanted.iter().position(may_seal) else {
                     return Wants::Wait(Some(now().plus(limits::MAINTENANCE_RETRY_NS)));
-                }
-                let slot = self.sealing.wanted.pop_front().expect("just seen");
+                };
+                let slot = self.sealing.wanted.remove(at).expect("just seen");
                 context.groups.replicas[slot as usize].files.wants_sealing = false;
                 self.sealing.builder = self.next_builder(context, slot, &history);
                 continue;

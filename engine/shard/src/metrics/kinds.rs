@@ -42,6 +42,8 @@ kinds! {
     NO_LEADER = "no_leader", Everybody, "Groups have no leader";
     WRITES_STALL = "writes_stall", Engine, "A group has a leader but cannot write";
     REPLICA_DAMAGED = "replica_damaged", Engine, "A replica lost data";
+    HISTORY_MISSING = "history_missing", Engine, "A part of the old history is out of reach";
+    HISTORY_INCOMPLETE = "history_incomplete", Engine, "A replica still copies old history";
     REGION_WENT_BACK = "region_went_back", Engine, "Another region has lost payments";
     TRANSACTION_STUCK = "transaction_stuck", Engine, "Money stays reserved for another region";
     BACKUP_OLD = "backup_old", Everybody, "The backup is old";

@@ -42,6 +42,8 @@ pub struct CoreReport {
     /// The node's object store counters: requests, failed jobs, bytes uploaded and bytes
     /// downloaded.
     pub store: [u64; 4],
+    /// The places of the history of the core's groups.
+    pub history: crate::metrics::places::Places,
     /// True if the last snapshot, chapter or sealed segment could not be written.
     pub files_fail: bool,
     /// The number of groups that are fetching a snapshot from a peer.

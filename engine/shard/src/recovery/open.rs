@@ -51,6 +51,7 @@ use crate::snapshot::Snapshots;
 use crate::snapshot::chapter_scrub::ChapterScrub;
 use crate::snapshot::fetch::Fetches;
 use crate::snapshot::maintenance::Maintenance;
+use crate::snapshot::old_history::OldHistories;
 use crate::snapshot::serve::Serves;
 use crate::snapshot::state_upload::StateUploads;
 use crate::turn::Turn;
@@ -220,6 +221,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 serves: Serves::new(retention.serve_bytes_per_second, now),
                 state_uploads: StateUploads::default(),
                 chapter_scrub: ChapterScrub::new(scrub_rate, unread.unwrap_or_default(), now),
+                old: OldHistories::new(scrub_rate),
                 strays_until: has_strays.then(|| now.plus(limits::STRAYS_NS)),
             },
             history: Histories {

@@ -10,6 +10,7 @@ use wal::archive::Completion;
 use crate::context::{Slice, Wants};
 use crate::limits;
 use crate::shard::Shard;
+use crate::snapshot::old_history;
 use crate::snapshot::{chapter_scrub, state_upload};
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
@@ -41,6 +42,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         if has_grown {
             log_space.relieve(&mut context, (snapshots, history));
         }
+        let old = self.tend_old_history(now());
         let mut slice = self.slice(began, is_busy, now());
         let (mut context, snapshots, history, _) = self.lend();
         let served = snapshots.serve(&mut context, now());
@@ -61,7 +63,15 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             now,
         );
         let sealed = history.seal(&mut context, &mut slice, is_installing, now);
-        served.and(fetched).and(made).and(sealed).and(remembered)
+        if self.snapshots.old.is_lacking {
+            self.tell_lacking();
+        }
+        served
+            .and(fetched)
+            .and(made)
+            .and(sealed)
+            .and(remembered)
+            .and(old)
     }
 
     /// Returns whether no background work is in progress and the log needs no check for truncation.
@@ -94,7 +104,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let presses = self.io.presses(&self.setup);
         let maintenance = &self.snapshots.maintenance;
         let is_late = maintenance.is_late(&self.groups.replicas, snapshot_bytes);
-        let is_awaited = !self.history.offloading.states_due.is_empty();
+        let is_awaited =
+            !self.history.offloading.states_due.is_empty() || !self.snapshots.old.late.is_empty();
         self.io
             .archive
             .hurry(hurries || presses || is_late || is_awaited);
@@ -124,6 +135,10 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         context.io.archive.poll(now.0, &mut completions);
         for completion in completions.drain(..) {
             match completion {
+                Completion::Finished(name, _)
+                    if snapshots.old.written(context, name, true, now) => {}
+                Completion::Failed(name, _) if snapshots.old.written(context, name, false, now) => {
+                }
                 Completion::Finished(name, contents) => {
                     if let Some(making) = snapshots.maintenance.take_made(name, true) {
                         snapshots.made(context, making, contents, now);
@@ -154,6 +169,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 Completion::Read(token, result) if token & state_upload::READ_BIT != 0 => {
                     (snapshots.state_uploads).have_read(&mut history.offloading, token, result);
                 }
+                Completion::Read(token, result) if token & old_history::READ_BIT != 0 => {
+                    snapshots.old.have_read(token, result)
+                }
                 Completion::Read(token, result) => snapshots.serves.have_read(token, result),
             }
         }
@@ -170,5 +188,6 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         snapshots.scrub_chapters(&mut context, now);
         history.tend(&mut context, now);
         snapshots.tidy_up(&mut context, now);
+        snapshots.old.tick(&context, now);
     }
 }

@@ -82,8 +82,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                     (self.cluster.peers.get(leader)).is_some_and(|peer| peer.alive && !peer.is_full)
                 }
             };
-            let has_work =
-                replica.raft.last_index() > replica.applied || !replica.waiting.is_empty();
+            let has_work = replica.raft.last_index() > replica.applied
+                || !replica.waiting.is_empty()
+                || !replica.recalls.is_empty();
             (replica.stall).check(replica.applied, has_work, can_write, now);
         }
     }

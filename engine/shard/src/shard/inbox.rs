@@ -166,7 +166,13 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let replica = &mut self.groups.replicas[slot as usize];
         if let Some(read) = receive::take_local(replica) {
             self.queue_read(slot, read, now);
-        } else if !replica.is_asking {
+            return;
+        }
+        if !replica.recalls.is_empty() {
+            self.turn.recalling.insert(slot);
+            self.snapshots.old.due.insert(slot);
+        }
+        if !replica.is_asking {
             replica.is_asking = true;
             self.turn.asking.push(slot);
         }
@@ -220,6 +226,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let (mut context, snapshots, history, log_space) = self.lend();
         if log_space.lone_came(&mut context, head, bulk, now)
             || snapshots.chapter_part_came(&mut context, head, bulk, now)
+            || snapshots.old.part_came(head, bulk)
             || history.backfilled(head, bulk, now)
             || self.position_answered(head, now)
         {

@@ -19,11 +19,13 @@ use raft::state_machine::StateMachine;
 use serde::Serialize;
 use wal::{Damage, Device};
 
+use crate::group::chapter_list::ChapterList;
 use crate::group::replica::Replica;
 use crate::group::sealed_segments::SealCounts;
 use crate::metrics::counts::Counts;
 use crate::metrics::counts::HistoryCounts;
 use crate::metrics::counts::MaintenanceCounts;
+use crate::metrics::places::Places;
 use crate::metrics::report::Trouble;
 use crate::metrics::stopwatch::STAGES;
 use crate::setup::Setup;
@@ -65,6 +67,8 @@ struct Status {
     /// The totals of this core's sealed segments and of the entries that are confirmed to be in the
     /// object store.
     sealed: stored::Sealed,
+    /// The places of the history of this core's groups, and the work of its readers.
+    history: Places,
     peers: Vec<PeerStatus>,
     /// The current problems, up to `TROUBLES_MAX` of them. `troubles_total` counts all of them.
     troubles: Vec<Trouble>,
@@ -197,7 +201,7 @@ struct GroupStatus {
     /// The bytes of the group's records in the log.
     log_bytes: u64,
     /// The number of the group's chapters.
-    chapters: usize,
+    chapters: u64,
     /// The kind of data that this replica has lost and not yet recovered: `none`, `entries` or
     /// `votes`.
     damage: &'static str,
@@ -289,12 +293,8 @@ fn status<D: Device, T: Transport, M: StateMachine>(
     let (troubles, troubles_total) = troubles::troubles(shard, &shard.groups.replicas, now, wall);
     let mut page: Vec<GroupStatus> = Vec::new();
     let mut next = None;
-    for replica in shard
-        .groups
-        .replicas
-        .iter()
-        .filter(|replica| replica.group.0 >= from)
-    {
+    let replicas = shard.groups.replicas.iter();
+    for replica in replicas.filter(|replica| replica.group.0 >= from) {
         if page.len() == PAGE {
             next = Some(replica.group.0);
             break;
@@ -319,6 +319,7 @@ fn status<D: Device, T: Transport, M: StateMachine>(
         network: shard.io.transport.counters().into(),
         store: stored::store(shard),
         sealed: stored::sealed(shard),
+        history: Places::of(&shard.groups.replicas),
         peers: shard
             .cluster
             .peers
@@ -398,7 +399,7 @@ fn group_status<D: Device, T, M: StateMachine>(
         image: replica.files.snapshot_index().0,
         log_first: replica.raft.first_index().0,
         log_bytes: shard.io.wal.group_bytes(replica.group.0),
-        chapters: replica.files.chapters.len(),
+        chapters: replica.files.chapters.end(),
         damage: damage_name(replica.raft.damage()),
         unconfirmed: replica.raft.is_unconfirmed(),
         level: replica.writes,

@@ -38,10 +38,12 @@ use wal::Device;
 use wal::marks::{PeerMark, Trust};
 
 pub(crate) use self::found_log::FoundLog;
+use crate::group::replica::Replica;
 use crate::mutants::{Mutant, is_planted};
 use crate::peers::question::POSITION;
 use crate::shard::Shard;
 use crate::shard::comparison::can_compare;
+use crate::snapshot::old_history;
 use crate::turn::decide;
 
 /// The interval at which a node sends its log position to its peers, in nanoseconds.
@@ -52,6 +54,8 @@ const TOLD_EVERY_NS: u64 = 250_000_000;
 const IS_COPY: u64 = 1;
 /// The flag in a position report that says that the sender knows its log to be complete.
 const IS_SURE: u64 = 2;
+/// The flag in a position report that says that the sender still fetches old history from its peers.
+const LACKS_HISTORY: u64 = 8;
 /// The flag in a reply that says that the sender's disk is newer than the cluster.
 const IS_YOUNG: u64 = 2;
 
@@ -72,6 +76,10 @@ struct PeerPosition {
     /// True if the peer's last report said that it does not know yet whether its own log is
     /// complete.
     doubts: bool,
+    /// True if the peer's last report said that it lacks old history.
+    lacks_history: bool,
+    /// What this node has last told the peer about its own old history.
+    told_lacking: bool,
     /// The id that all requests to this peer share, or 0 before the first one. They share it
     /// because a reply may take longer than the interval between requests.
     asked: u64,
@@ -88,6 +96,8 @@ impl PeerPosition {
             is_original: false,
             abstains: false,
             doubts: false,
+            lacks_history: false,
+            told_lacking: false,
             asked: 0,
             told: 0,
         }
@@ -168,6 +178,11 @@ impl PeerPositions {
         self.peers.iter().any(|one| one.node == node && one.doubts)
     }
 
+    /// Returns whether the peer still needs old history that only other nodes have.
+    pub(super) fn lacks_history(&self, node: NodeId) -> bool {
+        (self.peers.iter()).any(|one| one.node == node && one.lacks_history)
+    }
+
     fn at(&mut self, node: NodeId) -> Option<(usize, &mut PeerPosition)> {
         let mut all = self.peers.iter_mut().enumerate();
         all.find(|(_, one)| one.node == node)
@@ -220,6 +235,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
 
         let before = peer.said;
         peer.doubts = head.group & IS_SURE == 0;
+        peer.lacks_history = head.group & LACKS_HISTORY > 0;
         // A peer that may have lost records must not overwrite the position that it reported
         // earlier.
         if before.is_none() || !peer.doubts {
@@ -357,10 +373,25 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 self.io.wal.adopt_marks();
             }
         }
+        let was_lacking = self.snapshots.old.is_lacking;
+        let lacks = |one: &Replica<M>| one.is_void && was_lacking || old_history::lacks_rows(one);
+        self.snapshots.old.is_lacking = self.groups.replicas.iter().any(lacks);
+        self.tell_lacking();
         for at in 0..self.peer_positions.peers.len() {
             let peer = self.peer_positions.peers[at];
             let is_news = peer.told < self.io.wal.durable().0;
             if peer.node != self.setup.node && (is_news || !self.peer_positions.is_sure) {
+                self.tell_position(peer.node);
+            }
+        }
+    }
+
+    /// Sends a report to the peers that do not know yet whether this node lacks old history. A leader
+    /// must learn that before the node's snapshot is acknowledged.
+    pub(super) fn tell_lacking(&mut self) {
+        for at in 0..self.peer_positions.peers.len() {
+            let peer = self.peer_positions.peers[at];
+            if peer.node != self.setup.node && peer.told_lacking != self.snapshots.old.is_lacking {
                 self.tell_position(peer.node);
             }
         }
@@ -398,10 +429,12 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             true => self.io.wal.durable().0,
             false => found.upto,
         };
+        let is_lacking = self.snapshots.old.is_lacking;
         let head = FetchHead {
             id,
             group: (u64::from(is_copy) * IS_COPY)
                 | (u64::from(is_sure) * IS_SURE)
+                | (u64::from(is_lacking) * LACKS_HISTORY)
                 | self.own_levels(),
             number: upto,
             offset: found.birth,
@@ -412,7 +445,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         if self.io.transport.send(connection, question).is_ok()
             && let Some((_, peer)) = self.peer_positions.at(node)
         {
-            peer.told = upto;
+            (peer.told, peer.told_lacking) = (upto, is_lacking);
         }
     }
 }

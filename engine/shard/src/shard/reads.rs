@@ -72,6 +72,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             replicas: &mut self.groups.replicas,
             replies: &mut self.turn.replies,
             deaf: &mut deaf,
+            missing: &mut self.snapshots.old.due,
         };
         let written = self.io.wal.appended().0;
         let wants = self.reads.serve(&mut serving, (began, written), clock);

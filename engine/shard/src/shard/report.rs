@@ -13,6 +13,7 @@ use crate::bucket::Bucket;
 use crate::group::replica::Replica;
 use crate::limits;
 use crate::metrics::condition::SpaceLeft;
+use crate::metrics::places::Places;
 use crate::metrics::report::{CoreReport, GroupReport, PeerReport, TABLES_MAX};
 use crate::setup::RetentionOptions;
 use crate::shard::Shard;
@@ -83,6 +84,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         } else {
             0
         };
+        if from == 0 {
+            report.history = Places::of(replicas);
+        }
         report.cursor = replicas.len().min(from + SHARE);
         report.groups_total = replicas.len();
         report
@@ -152,7 +156,13 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             is_stalled: self.stalled_since(replica, now).is_some(),
             has_caught_up: before.has_caught_up || (is_current && !is_damaged && !replica.is_void),
             log_bytes: self.io.wal.group_bytes(replica.group.0),
-            files: (replica.files.chapters.len() + replica.files.sealed.files().len()) as u64,
+            files: replica
+                .machine
+                .old_history()
+                .map_or(replica.files.chapters.len() as u64, |old| {
+                    old.report().chapters_mapped
+                })
+                + replica.files.sealed.files().len() as u64,
             tables,
         }
     }

@@ -10,6 +10,7 @@ use raft::state_machine::StateMachine;
 use raft::steering::Step;
 use wal::Device;
 
+use crate::group::chapter_list::ChapterList;
 use crate::group::replica::Replica;
 use crate::mutants::{Mutant, is_planted};
 use crate::peers::Peer;
@@ -88,8 +89,15 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             !raft.membership().is_at_target()
                 && lag_ns(replica, node).is_some_and(|lag| lag > self.setup.election_timeout / 4)
         };
+        // The nodes that a change removes may have the only copies of the old history.
+        let lacks_history =
+            |node| replica.files.chapters.listed().0 > 0 && self.peer_positions.lacks_history(node);
         let is_fit = |node: NodeId| {
-            is_reachable(node) && raft.keeps_up(node) && !is_settling(node) && !is_late(node)
+            is_reachable(node)
+                && raft.keeps_up(node)
+                && !is_settling(node)
+                && !is_late(node)
+                && !lacks_history(node)
                 || is_planted(Mutant::EverybodyFit)
         };
         let is_steady = now.since(self.members.unsteady_at) >= STEADY_NS

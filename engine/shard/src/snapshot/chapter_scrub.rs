@@ -6,8 +6,8 @@
 //!     -> state machine switches to the copy
 //! ```
 //!
-//! - Chapters are verified when they are written or opened, but are then read in place for as long
-//!   as their group exists. The scrub finds corruption that appears later.
+//! - Chapters are verified when they are written or opened, but are then read in place until the
+//!   horizon passes them. The scrub finds corruption that appears later.
 //! - It reads piece by piece on the archive's thread, at the rate of the log's scrub. It does not
 //!   run if that is turned off.
 //! - A chapter has the same bytes on every replica, so a copy from any peer is accepted if its
@@ -28,6 +28,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::bucket::Bucket;
 use crate::context::{Context, Interfaces};
+use crate::group::chapter_list::ChapterList;
 use crate::group::fault::{Fault, FaultKind};
 use crate::group::group_files::Lent;
 use crate::group::manifest::FileId;
@@ -140,7 +141,11 @@ impl Snapshots {
                 !replica.is_void && !replica.files.is_fetching
             };
             let chapters = replica.filter(is_steady).map(|one| &one.files.chapters);
-            let file = chapters.and_then(|chapters| chapters.get(chapter_scrub.chapter).copied());
+            let first = chapters.map_or(0, |chapters| chapters.listed().0 as usize);
+            if chapter_scrub.chapter < first {
+                chapter_scrub.turn_to(chapter_scrub.slot, first);
+            }
+            let file = chapters.and_then(|chapters| chapters.chapter(chapter_scrub.chapter as u64));
             let Some(file) = file.filter(|file| file.length > 0) else {
                 let next = chapter_scrub.slot + 1;
                 let is_end = next as usize >= context.groups.replicas.len();
@@ -172,7 +177,7 @@ impl Snapshots {
             return;
         };
         let replica = &context.groups.replicas[slot as usize];
-        if replica.files.chapters.get(chapter) != Some(&file) {
+        if replica.files.chapters.chapter(chapter as u64) != Some(file) {
             chapter_scrub.turn_to(slot, chapter);
             return;
         }
@@ -244,8 +249,8 @@ impl Snapshots {
             return;
         };
         let files = &context.groups.replicas[refetch.slot as usize].files;
-        let number = refetch.inward.name.number as usize;
-        let is_wanted = files.chapters.get(number) == Some(&refetch.inward.file);
+        let is_wanted =
+            files.chapters.chapter(refetch.inward.name.number) == Some(refetch.inward.file);
         let patience = context.setup.patience();
         let is_stuck = !refetch.inward.is_whole && now.since(refetch.progress_at) > patience;
         refetch.tries += u32::from(is_stuck);

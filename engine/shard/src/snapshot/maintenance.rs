@@ -39,7 +39,8 @@ enum Content {
         last: EntryId,
         membership: Membership,
         digest: u128,
-        chapters: usize,
+        /// The numbers of the chapters that the snapshot needs.
+        chapters: core::ops::Range<u64>,
     },
     Manifest {
         manifest: Manifest,

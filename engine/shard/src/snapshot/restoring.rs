@@ -16,9 +16,11 @@
 
 use std::sync::Arc;
 
+use raft::old_history::INDEX_FILES;
 use raft::state_machine::StateMachine;
 use wal::archive::{Archive, Contents, FileKind, Name};
 
+use crate::group::chapter_list::ChapterList;
 pub use crate::group::fault::{Fault, FaultKind};
 use crate::group::group_files::{GroupFiles, Lent};
 use crate::group::manifest::{FileId, Manifest, ManifestError};
@@ -221,7 +223,7 @@ pub(crate) fn end_restore<M: StateMachine>(
     manifest: &Manifest,
 ) -> Result<(), FaultKind> {
     machine.end_restore()?;
-    let is_whole = machine.chapters() == manifest.chapters.len() as u64;
+    let is_whole = machine.chapters() == manifest.chapters.end();
     if is_whole && machine.digest() == manifest.digest {
         Ok(())
     } else {
@@ -229,8 +231,8 @@ pub(crate) fn end_restore<M: StateMachine>(
     }
 }
 
-/// Deletes a snapshot or manifest that is older than the loaded one, and lists any other unused
-/// file in `strays`.
+/// Deletes a snapshot or manifest that is older than the loaded one, retires old history, and lists
+/// any other unused file in `strays`.
 fn sort_out(archive: &mut dyn Archive, name: Name, files: &mut GroupFiles) -> Result<(), Fault> {
     let loaded = files
         .manifest
@@ -238,7 +240,10 @@ fn sort_out(archive: &mut dyn Archive, name: Name, files: &mut GroupFiles) -> Re
         .map(|manifest| manifest.last.index.0);
     let result = match name.kind {
         FileKind::Sealed => Ok(()),
-        FileKind::Chapter if name.number < files.chapters.len() as u64 => Ok(()),
+        FileKind::Chapter if !(files.chapters.listed().0..INDEX_FILES).contains(&name.number) => {
+            archive.retire_now(name)
+        }
+        FileKind::Chapter if name.number < files.chapters.end() => Ok(()),
         FileKind::Manifest | FileKind::Snapshot if Some(name.number) == loaded => Ok(()),
         FileKind::Manifest | FileKind::Snapshot
             if Some(name.number) < loaded || is_planted(Mutant::StartRemovesSnapshot) =>

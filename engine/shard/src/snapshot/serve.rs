@@ -14,12 +14,14 @@ use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::frame::Kind;
 use net::transport::{ConnectionId, Outgoing, SendError, Transport};
 use raft::ids::{GroupId, Index, NodeId, Time};
+use raft::old_history::INDEX_FILES;
 use rustc_hash::FxHashMap;
 use wal::archive::{ArchiveError, FileKind, Name};
 use wal::{OwnedRecord, ReadError};
 
 use crate::bucket::Bucket;
 use crate::context::{Context, Interfaces, Wants};
+use crate::group::chapter_list::ChapterList;
 use crate::group::lone_entry::lone_head;
 use crate::group::manifest::FileId;
 use crate::limits;
@@ -165,6 +167,12 @@ impl Serves {
         let Some(ask) = self.reading.remove(&token) else {
             return;
         };
+        if ask.total == 0 {
+            // A file of old history is asked for without knowing its length, or whether it exists.
+            let asked = (ask.head.bytes as usize).min(limits::FETCH_PIECE_BYTES);
+            let read = result.as_ref().map_or(0, Bytes::len);
+            self.bucket.give_back(asked.saturating_sub(read) as u64);
+        }
         match result {
             Ok(part) => self.answer(ask, PartStatus::Ok, part),
             Err(_) => self.answer(ask, PartStatus::Missing, Bytes::new()),
@@ -203,6 +211,8 @@ enum FileLookup {
     Manifest(u64, Vec<u8>),
     /// A snapshot or a chapter on the disk, with its length and hash.
     File(Name, FileId),
+    /// A file of the old history, of which the disk may have a copy of unknown length.
+    Old(Name),
     Nothing,
 }
 
@@ -326,11 +336,16 @@ impl Snapshots {
                     return true;
                 }
                 let token = self.serves.next_token;
-                if !context
-                    .io
-                    .archive
-                    .read(now.0, name, head.offset, part.len(), token)
-                {
+                let archive = &mut context.io.archive;
+                if !archive.read(now.0, name, head.offset, part.len(), token) {
+                    return false;
+                }
+                self.serves.next_token += 1;
+                self.serves.reading.insert(token, ask);
+            }
+            FileLookup::Old(name) => {
+                let (archive, token) = (&mut context.io.archive, self.serves.next_token);
+                if !archive.read_some(now.0, name, head.offset, wanted as usize, token) {
                     return false;
                 }
                 self.serves.next_token += 1;
@@ -365,10 +380,13 @@ impl Snapshots {
                 // Unused chapters are served too, because a replica that cannot load its snapshot
                 // may have the last copy of one. The receiver checks the hash.
                 let name = name(FileKind::Chapter, head.number);
-                let expected = (files.manifest.as_ref())
-                    .and_then(|own| own.chapters.get(usize::try_from(head.number).ok()?));
+                if !(files.chapters.listed().0..INDEX_FILES).contains(&head.number) {
+                    return FileLookup::Old(name);
+                }
+                let expected =
+                    (files.manifest.as_ref()).and_then(|own| own.chapters.chapter(head.number));
                 let file = files.on_disk(name);
-                let file = file.filter(|file| expected.is_none_or(|expected| expected == file));
+                let file = file.filter(|file| expected.is_none_or(|expected| expected == *file));
                 file.map_or(FileLookup::Nothing, |file| FileLookup::File(name, file))
             }
             (Some(FileKind::Snapshot), Some(manifest))

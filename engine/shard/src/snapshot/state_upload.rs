@@ -5,6 +5,7 @@
 //! ```
 //!
 //! - The stored log reaches every stored state, so a survey of the log also covers the states.
+//! - The store has the old history that a stored state leaves out.
 //! - The snapshot's file stays until the upload ends, even if a newer snapshot replaces it.
 //! - The client asks for each piece, and the archive's thread reads it. The core copies nothing.
 //! - A leader that steps down abandons the upload. Its successor sees the same mark.
@@ -18,6 +19,7 @@ use raft::state_machine::StateMachine;
 use wal::archive::{ArchiveError, Name};
 
 use crate::context::{Context, Interfaces};
+use crate::group::chapter_list::ChapterList;
 use crate::group::manifest::Manifest;
 use crate::history::offload::Offloading;
 use crate::history::orders::{Event, Order};
@@ -72,6 +74,14 @@ impl StateUploads {
     }
 }
 
+/// Returns whether the store has the chapters that a state leaves out.
+fn has_old_history(machine: &impl StateMachine, manifest: &Manifest) -> bool {
+    let stored = machine
+        .old_history()
+        .map_or(0, |old| old.report().chapters_stored);
+    manifest.chapters.listed().0 <= stored
+}
+
 impl Snapshots {
     /// Advances the uploads of states. `cluster` is the cluster's number.
     pub(crate) fn upload_states<I: Interfaces>(
@@ -97,6 +107,7 @@ impl Snapshots {
                 abandoned.push(slot);
             } else if upload.due.is_some_and(|due| due <= now)
                 && stored.is_some_and(|(_, last)| *last >= index)
+                && has_old_history(&replica.machine, &upload.manifest)
                 && offloading
                     .led
                     .get(&slot)

@@ -150,16 +150,7 @@ pub fn propose_due<M: StateMachine>(
     wall: u64,
 ) {
     let body = replica.machine.due_body(operation);
-    if let Ok(range) = replica.raft.propose(1, body.len() as u64) {
-        turn.stash.push_back(Entry {
-            index: *range.start(),
-            term: replica.raft.term(),
-            head: EntryHead::command(replica.raft.commit(), wall, 0, 0, operation),
-            payload_crc: crc32fast::hash(&body),
-            payload: Bytes::from(body),
-        });
-    }
-    carry(replica, slot, turn, now);
+    crate::turn::recall::propose_own(replica, slot, (operation, body), turn, (now, wall));
 }
 
 /// Requests one read index from Raft for all linearizable reads that wait in the replica.

@@ -195,8 +195,9 @@ impl WriteQueue {
             let replica = &mut replicas[job.slot as usize];
             match job.write(wal, replica, &mut self.scratch) {
                 Ok(()) => {
-                    let grown =
-                        self.snapshot_bytes > 0 && replica.files.log_bytes >= self.snapshot_bytes;
+                    let grown = self.snapshot_bytes > 0
+                        && replica.files.log_bytes >= self.snapshot_bytes
+                        && !replica.files.is_snapshot_dear();
                     let files = &mut replica.files;
                     if grown && !files.wants_snapshot && !files.is_plain {
                         files.wants_snapshot = true;

@@ -21,6 +21,7 @@ use crate::group::replica::{Replica, Request, Stamps};
 use crate::limits;
 use crate::mutants::{Mutant, is_planted};
 use crate::turn::apply;
+use crate::turn::recall;
 use crate::turn::reply::{Replies, Status};
 
 /// The totals of the write requests that wait to be proposed on this core.
@@ -108,9 +109,15 @@ pub(crate) fn accept<M: StateMachine>(
         replies.refuse(connection, &head, Status::Unavailable, leader);
         return Received::Done;
     }
+    let mut is_full = false;
     let admission = match admit(replica, &head, &frame.bulk, now) {
         Ok(admission) => admission,
         Err(Refusal::Busy) if waiting.for_chapters => Admission::Write,
+        // A full table takes a write whose ids exist, and only a recall can tell that of old ones.
+        Err(Refusal::Full) if has_horizon(replica) => {
+            is_full = true;
+            Admission::Write
+        }
         Err(refusal) => {
             replies.refuse(connection, &head, refused(replica, &head, refusal), leader);
             return Received::Done;
@@ -138,25 +145,48 @@ pub(crate) fn accept<M: StateMachine>(
         replica.waiting_reads.push(request);
         return Received::Confirm;
     }
-    if replica.raft.role() != Role::Leader {
-        replies.refuse(connection, &head, Status::NotLeader, leader);
+    if let Err(status) = queue(replica, waiting, request, is_full) {
+        replies.refuse(connection, &head, status, leader);
         return Received::Done;
+    }
+    Received::Waits
+}
+
+/// Queues a write for its proposal or for its recall, or returns the status of its refusal.
+fn queue<M: StateMachine>(
+    replica: &mut Replica<M>,
+    waiting: &mut Waiting,
+    request: Request,
+    is_full: bool,
+) -> Result<(), Status> {
+    if replica.raft.role() != Role::Leader {
+        return Err(Status::NotLeader);
     }
     if waiting.requests >= limits::WAITING_REQUESTS_MAX
         || waiting.bytes >= limits::WAITING_BYTES_MAX
     {
-        replies.refuse(connection, &head, Status::Busy, leader);
-        return Received::Done;
+        return Err(Status::Busy);
     }
-    let request = if replica.packs {
+    if let Some(request) = recall::begin(replica, request, is_full)? {
+        let request = prepared(replica, request);
+        waiting.requests += 1;
+        waiting.bytes += request.payload.len();
+        replica.waiting.push_back(request);
+    }
+    Ok(())
+}
+
+fn has_horizon<M: StateMachine>(replica: &Replica<M>) -> bool {
+    (replica.machine.old_history()).is_some_and(|old| old.report().horizon > 0)
+}
+
+/// Returns a write in the form in which it enters the group's log.
+pub(crate) fn prepared<M>(replica: &Replica<M>, request: Request) -> Request {
+    if replica.packs {
         packed(request)
     } else {
         request
-    };
-    waiting.requests += 1;
-    waiting.bytes += request.payload.len();
-    replica.waiting.push_back(request);
-    Received::Waits
+    }
 }
 
 /// Lets the state machine validate a request, and records a refusal for a full table so that the

@@ -137,6 +137,18 @@ impl Replies {
         self.queue_refusal(connection, reply, status);
     }
 
+    /// Refuses a write that needs old history from elsewhere; see [`ReplyHead::is_deferred`].
+    pub(crate) fn defer(
+        &mut self,
+        connection: ConnectionId,
+        head: &RequestHead,
+        leader: Option<NodeId>,
+    ) {
+        let mut reply = self.head(head, Status::Busy);
+        (reply.leader, reply.index) = (leader.map_or(0, |node| node.0), ReplyHead::DEFERRED);
+        self.queue_refusal(connection, reply, Status::Busy);
+    }
+
     /// Refuses a request that belongs to another core of this node.
     pub fn redirect(&mut self, connection: ConnectionId, head: &RequestHead, core: u16) {
         let mut reply = self.head(head, Status::WrongCore);

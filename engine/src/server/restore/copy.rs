@@ -11,7 +11,6 @@ use bytes::Bytes;
 use ledger::ledger::Ledger;
 use net::request::Status;
 use raft::ids::GroupId;
-use raft::state_machine::StateMachine;
 use shard::sessions::Sessions;
 use wal::archive::folder::{ArchiveThread, FolderArchive};
 use wal::cipher::{self, DataKeys};
@@ -21,6 +20,7 @@ use crate::client::ClientError;
 use crate::config::Limits;
 use crate::config::error::EngineError;
 use crate::server::ledgers;
+use crate::server::restore::source::run_locally;
 use crate::service::changes::Source;
 use crate::service::gateway::with_sessions;
 
@@ -91,14 +91,16 @@ impl GroupCopy {
 
 impl Source for GroupCopy {
     fn query(&mut self, group: GroupId, operation: u8, body: &[u8]) -> Result<Bytes, ClientError> {
-        let machine = self
-            .replay
-            .machine()
-            .filter(|_| group.0 == self.replay.group());
-        let machine = machine.ok_or(ClientError::Refused(Status::UnknownGroup))?;
-        let mut reply = Vec::new();
-        machine.inner().query(operation, body, &mut reply);
-        Ok(reply.into())
+        if group.0 != self.replay.group() || self.replay.machine().is_none() {
+            return Err(ClientError::Refused(Status::UnknownGroup));
+        }
+        let reply = run_locally(async |store| {
+            let mut files = Files::new(store, &mut self.archive, &|_| {});
+            self.replay.query(&mut files, operation, body).await
+        });
+        reply
+            .map(Bytes::from)
+            .map_err(|_| ClientError::Refused(Status::Unavailable))
     }
 }
 

@@ -79,13 +79,14 @@ impl Core {
     /// Brings the core's groups to the route's time. If `verifies`, each is also compared with its mark.
     pub(super) fn advance(
         &mut self,
-        (route, verifies): (&Route, bool),
+        (route, verifies, is_in_place): (&Route, bool, bool),
         machine: NewMachine<'_>,
         progress: &dyn Fn(u64),
     ) -> Result<(), ReplayError> {
         let source = self.source.as_mut().expect("the core was given a source");
         source.run(async |store| {
-            let mut files = Files::new(store, &mut self.archive, progress);
+            let mut files =
+                Files::new(store, &mut self.archive, progress).copying_old_history(!is_in_place);
             for replay in &mut self.replays {
                 let part = &route.groups[replay.group() as usize];
                 replay

@@ -42,6 +42,9 @@ pub struct RestoreOptions {
     /// The folder for accounts that do not fit into memory, as in
     /// [`crate::ServerBuilder::accounts_in`].
     pub accounts_dir: Option<PathBuf>,
+    /// True if the old history stays in the store, and is not copied to the folder. The new nodes
+    /// then need [`crate::ServerBuilder::cold_previous`].
+    pub is_in_place: bool,
 }
 
 impl RestoreOptions {
@@ -67,11 +70,12 @@ impl RestoreOptions {
             keys: None,
             cold_keys: None,
             accounts_dir: None,
+            is_in_place: false,
         }
     }
 
     /// Returns the options with which a standby or an unfinished restore last ran in this folder,
-    /// except for keys and `accounts_dir`.
+    /// except for keys, `accounts_dir` and `is_in_place`.
     ///
     /// # Errors
     /// Fails with `NoStandby` or `Finished` if the folder holds no such thing.

@@ -192,7 +192,7 @@ impl<'a> Run<'a> {
             report(Progress::Working { time, done, total });
         };
         progress(0);
-        let goal = (route, self.finishes);
+        let goal = (route, self.finishes, self.options.is_in_place);
         self.on_all_cores(|core, machine| core.advance(goal, machine, &progress))
     }
 

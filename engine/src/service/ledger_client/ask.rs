@@ -1,8 +1,8 @@
 //! One call of the ledger client, from its events to its results.
 //!
-//! A group may hand back the events of a request because one of them waits for an open chain. Their
-//! calls are then sent again in requests of half as many calls, until the call that waits is alone.
-//! That one is tried again from time to time, and keeps no session busy in between.
+//! A group may hand back the events of a request because one of them waits for an open chain or for
+//! the object store. Their calls are then sent again in requests of half as many calls, until the call
+//! that waits is alone. That one is tried again from time to time, and keeps no session busy in between.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub(super) struct Ask {
     pub(super) slot: Arc<Slot>,
     /// The most calls that a request with this call may have.
     pub(super) calls_max: usize,
-    /// The time before which the call is not sent again, if it is known to wait for a chain.
+    /// The time before which the call is not sent again, if it is known to wait.
     pub(super) held_until: Option<Time>,
     pause_ns: u64,
     /// The results so far, if some events have been withdrawn.

@@ -61,7 +61,7 @@ pub(super) enum Route {
 #[derive(Debug, Default)]
 struct Queue {
     asks: VecDeque<Ask>,
-    /// The calls that wait for an open chain, the next to be tried first.
+    /// The calls that were withdrawn alone, the next to be tried first.
     held: VecDeque<Ask>,
     bytes: usize,
     closed: bool,

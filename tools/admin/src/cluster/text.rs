@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use super::{Cluster, Node, Verdict};
 use crate::summary::Summary;
-use crate::words::{display_nanos, percent, printable, thousands};
+use crate::words::{display_nanos, display_size, percent, printable, thousands};
 
 /// Returns the report. With `has_load` it includes the load and the round trips of each node.
 #[must_use]
@@ -70,10 +70,30 @@ pub fn render(cluster: &Cluster, has_load: bool) -> String {
     out
 }
 
-/// Returns the lines about a node's sealed segments and its use of the object store.
+/// Returns the lines about a node's rows, its sealed segments and its use of the object store.
 fn history_lines(node: &Node) -> Vec<String> {
     let mut lines = Vec::new();
-    let sealed = node.sealed;
+    let (sealed, places) = (node.sealed, node.history);
+    if places.rows > 0 {
+        lines.push(format!(
+            "rows: {} in memory, {} on this disk, {} only elsewhere; {} in the store",
+            thousands(places.rows_in_memory),
+            thousands(places.rows_on_disk),
+            thousands(places.rows_elsewhere),
+            thousands(places.rows_stored)
+        ));
+    }
+    if places.rows_below_horizon > 0 {
+        lines.push(format!(
+            "old rows: {} on the disk; cache {} of {}, {} hits; {} reads of {} from elsewhere",
+            display_size(places.disk_bytes),
+            display_size(places.cache_bytes),
+            display_size(places.cache_bytes_max),
+            places.hit_ratio().map_or("no".to_owned(), percent),
+            thousands(places.remote_reads),
+            display_size(places.remote_bytes)
+        ));
+    }
     if sealed.files > 0 || sealed.stored_entries > 0 {
         lines.push(format!(
             "history: {} sealed segments here with {} bytes, {} of them only here; {} entries stored",

@@ -1,5 +1,5 @@
 //! The console's pages about this node: one for its events, and one for its disk space, cores,
-//! peers and settings.
+//! history, peers and settings.
 
 use log::Level;
 use maud::{Markup, html};
@@ -7,7 +7,7 @@ use maud::{Markup, html};
 use crate::SECOND;
 use crate::console::{ROWS, View, badge, card, or_dash, pictures, tab, table, time};
 use crate::events::{self, Line};
-use crate::reading::Space;
+use crate::reading::{Counters, Space};
 use crate::watch::STUCK_NS;
 use crate::words::{display_size, lasting, percent, thousands};
 
@@ -102,9 +102,38 @@ pub(super) fn node(view: &View<'_>) -> Markup {
             (card("Space", &html! { small { "bars: the fullest core or group" } }, &table("Space", &["What", "Used", "Amount"], &levels)))
             (card("Cores", &html! { small { "version " (watch.profile.version) ", up for " (up) } }, &table("Cores", &["Core", "Busy", "State"], &cores)))
         }
+        (history(&reading.counters))
         @if !reading.peers.is_empty() {
             (card("Peers", &html! {}, &table("Peers", &["Node", "Address", "Version", "Round trip", "Clock ahead", "Unsent"], &peers)))
         }
         (card("Settings", &links, &table("Settings", &["Setting", "Value", "From"], &settings)))
+    }
+}
+
+/// Returns the cards that say where the history is, and what reading and storing it has cost.
+fn history(counters: &Counters) -> Markup {
+    let row = |name: &str, value: String| html! { tr { th scope="row" { (name) } td { (value) } } };
+    let places = html! {
+        (row("in memory only", thousands(counters.rows_in_memory)))
+        (row("on this disk", thousands(counters.rows_on_disk)))
+        (row("only elsewhere", thousands(counters.rows_elsewhere)))
+        (row("in the object store", thousands(counters.rows_stored)))
+    };
+    let accesses = counters.history_cache_hits + counters.history_cache_misses;
+    let hits =
+        (accesses > 0).then(|| percent(counters.history_cache_hits as f64 / accesses as f64));
+    let costs = html! {
+        (row("old history on the disk", display_size(counters.history_disk_bytes)))
+        (row("old history in the cache", display_size(counters.history_cache_bytes)))
+        (row("hits of the cache", or_dash(hits)))
+        (row("requests to the store", thousands(counters.store_requests)))
+        (row("sent to the store", display_size(counters.store_sent_bytes)))
+        (row("received from the store", display_size(counters.store_received_bytes)))
+    };
+    html! {
+        div.pair {
+            (card("History", &html! {}, &table("History", &["Where", "Rows"], &places)))
+            (card("Cache and store", &html! { small { "since the start" } }, &table("Cache and store", &["What", "Amount"], &costs)))
+        }
     }
 }

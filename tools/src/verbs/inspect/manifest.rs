@@ -6,8 +6,9 @@ use std::path::Path;
 
 use engine::folder::Folder;
 use engine::manifest::{FileId, Manifest};
+use raft::old_history::INDEX_FILES;
 use serde::Serialize;
-use wal::archive::{FileKind, Name};
+use wal::archive::{FileKind, Name, retired};
 use wal::limits::MANIFEST_BYTES_MAX;
 use wal::whole_file;
 
@@ -127,14 +128,17 @@ fn check_encrypted(archive: &Path, manifest: Name, all: &[Name], line: &mut Line
         ..manifest
     };
     let mut files = vec![manifest, of(FileKind::Snapshot, manifest.number)];
-    let mut next = 0;
+    // The chapters below the horizon are not in this folder, so the first number is unknown.
+    let has_retired = retired::folders(archive).is_ok_and(|folders| !folders.is_empty());
+    let mut next = None;
     for name in all
         .iter()
-        .filter(|name| **name == of(FileKind::Chapter, name.number))
+        .filter(|name| **name == of(FileKind::Chapter, name.number) && name.number < INDEX_FILES)
     {
-        files.extend((name.number > next).then(|| of(FileKind::Chapter, next)));
+        let expected = next.unwrap_or(if has_retired { name.number } else { 0 });
+        files.extend((name.number > expected).then(|| of(FileKind::Chapter, expected)));
         files.push(*name);
-        (next, line.chapters) = (name.number.saturating_add(1), line.chapters + 1);
+        (next, line.chapters) = (Some(name.number + 1), line.chapters + 1);
     }
     for name in files {
         let path = archive.join(name.to_string());
@@ -209,10 +213,10 @@ fn read(archive: &Path, core: u16, name: Name, encrypted: Option<&[Name]>) -> Li
     line.term = manifest.last.term.0;
     line.digest = format!("{:032x}", manifest.digest);
     (line.snapshot_bytes, line.image_bytes) = (manifest.image.length, manifest.image.length);
-    line.chapters = manifest.chapters.len();
+    line.chapters = manifest.chapter_files().count();
     line.chapter_bytes = manifest.chapters.iter().map(|file| file.length).sum();
     for (name, expected) in manifest.files() {
-        let path = archive.join(name.to_string());
+        let path = retired::find(archive, name);
         let what = match whole_file::read(&path, expected.length) {
             Err(error) if error.kind() == std::io::ErrorKind::FileTooLarge => {
                 let bytes = fs::metadata(&path).map_or(0, |about| about.len());

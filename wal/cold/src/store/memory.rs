@@ -132,6 +132,12 @@ impl Memory {
             .map(|(name, object)| (name.as_str(), &object.bytes))
     }
 
+    /// Returns whether an object has this name.
+    #[must_use]
+    pub fn has(&self, name: &str) -> bool {
+        self.objects.contains_key(name)
+    }
+
     /// Returns how many tasks of a kind were performed. The kinds are create, begin, part,
     /// complete, abort, get, head, list, delete, lock and key.
     #[must_use]

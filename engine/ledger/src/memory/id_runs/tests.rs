@@ -89,7 +89,7 @@ fn what_was_given_up_is_gone_and_the_rest_is_found() {
         assert_eq!(runs.record(u128::from(row) * 2 + 1, row), Recorded::InRun);
     }
     let id_of = |row: u64| u128::from(row) * 2 + 1;
-    runs.release_before(70_000);
+    runs.release_before(70_000, id_of);
     for row in 70_000..100_000 {
         assert_eq!(runs.find(id_of(row), id_of), Some(row));
         assert_eq!(runs.find(id_of(row) + 1, id_of), None);
@@ -97,7 +97,7 @@ fn what_was_given_up_is_gone_and_the_rest_is_found() {
     assert_eq!(runs.find(id_of(100), id_of), None);
     // Only three of the seven chunks remain allocated.
     assert!(runs.bytes() < 450_000, "{} bytes", runs.bytes());
-    runs.release_before(u64::MAX);
+    runs.release_before(u64::MAX, |_| 0);
     assert_eq!(runs.record(id_of(100_000), 100_000), Recorded::InRun);
     assert_eq!(runs.find(id_of(100_000), id_of), Some(100_000));
     assert_eq!(runs.highest(), id_of(100_000));
@@ -136,8 +136,8 @@ fn a_long_run_that_took_a_scattered_id_ends_with_its_last_row() {
             u128::from(row) + 1
         }
     };
-    runs.release_before(9_999);
+    runs.release_before(9_999, id_of);
     assert_eq!(runs.find(1 << 100, id_of), Some(9_999));
-    runs.release_before(10_000);
+    runs.release_before(10_000, id_of);
     assert_eq!(runs.find(1 << 90, |_| panic!("a row is read")), None);
 }

@@ -14,6 +14,7 @@ use raft::ids::GroupId;
 use raft::state_machine::StateMachine;
 use wal::archive::Archive;
 
+use crate::group::chapter_list::ChapterList;
 use crate::group::group_files::{GroupFiles, Lent};
 use crate::group::manifest::chapter_name;
 use crate::group::replica::Replica;
@@ -27,7 +28,7 @@ impl Adoption {
         let following = |(group, files): (&GroupId, &GroupFiles)| {
             let is_there =
                 |number: &u64| files.strays.contains_key(&chapter_name(group.0, *number));
-            let first = files.chapters.len() as u64;
+            let first = files.chapters.end();
             let last = (first..).take_while(is_there).last()?;
             Some((*group, first..last + 1))
         };
@@ -57,7 +58,7 @@ impl Adoption {
 
     /// Moves the chapters that were attached during the replay into the replica's list of chapters.
     pub(super) fn record<M>(&self, replica: &mut Replica<M>) {
-        let (first, files) = (replica.files.chapters.len() as u64, &mut replica.files);
+        let (first, files) = (replica.files.chapters.end(), &mut replica.files);
         let end = self.0.get(&replica.group).map_or(first, |left| left.start);
         for number in first..end {
             let file = files.strays.remove(&chapter_name(replica.group.0, number));

@@ -1,20 +1,55 @@
-//! The troubles of a core that cannot open files for lack of a resource, or cannot load a snapshot
-//! for lack of a chapter.
+//! The troubles of a core that cannot open files for lack of a resource, cannot load a snapshot
+//! for lack of a chapter, or cannot find old history.
 
 use raft::ids::Time;
+use raft::state_machine::StateMachine;
 use wal::{Device, Shortage};
 
+use crate::group::manifest::chapter_name;
 use crate::group::replica::Replica;
 use crate::limits;
 use crate::metrics::condition::SpaceLeft;
 use crate::metrics::kinds;
 use crate::metrics::report::Trouble;
 use crate::shard::Shard;
+use crate::snapshot::old_history;
 
 const FETCH_CHAPTER: &str = "start all nodes of the cluster: the chapter is fetched from any that has it. \
     If none has, stop this node and put the file back from a backup";
 
-impl<D: Device, T, M> Shard<D, T, M> {
+const FIND_HISTORY: &str = "start all nodes of the cluster. If the cluster has a new object store, or was \
+    restored in place, name the earlier store in --cold-previous. Otherwise put the object back from \
+    a replica of the bucket";
+
+const AWAIT_HISTORY: &str =
+    "wait, and keep the other nodes and any store in --cold-previous until this has ended";
+
+/// Returns the trouble of a group that finds no copy of a file of its old history, or still copies it.
+fn history_trouble<M: StateMachine>(replica: &Replica<M>) -> Option<Trouble> {
+    let group = replica.group.0;
+    let (what, text, what_to_do) = match replica.machine.old_history()?.report().lost_file {
+        Some(file) => {
+            let name = chapter_name(group, file);
+            let text = format!("no node and no store that answers has {name}");
+            (kinds::HISTORY_MISSING, text, FIND_HISTORY)
+        }
+        None if old_history::lacks_rows(replica) => {
+            let text = "some old history is neither on this disk nor in the object store";
+            (kinds::HISTORY_INCOMPLETE, text.to_owned(), AWAIT_HISTORY)
+        }
+        None => return None,
+    };
+    Some(Trouble {
+        what,
+        is_failure: true,
+        group: Some(group),
+        since_ns: None,
+        text: format!("group {group}: {text}"),
+        what_to_do,
+    })
+}
+
+impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
     /// Returns the resource whose lack keeps this core from writing its files.
     pub(in crate::shard) fn shortage(&self) -> Option<Shortage> {
         let lasting = self.snapshots.maintenance.shortages.lasting;
@@ -52,6 +87,12 @@ impl<D: Device, T, M> Shard<D, T, M> {
             let (file, since_ns) = (one.name.to_string(), since(one.since));
             found.push(files_fail(file, one.shortage, one.holds_up, since_ns));
         }
+        found.extend(
+            replicas
+                .iter()
+                .filter_map(history_trouble)
+                .take(limits::TROUBLES_MAX.saturating_sub(found.len())),
+        );
         let incomplete = replicas.iter().filter(|one| one.files.lacks_chapters());
         let room = limits::TROUBLES_MAX.saturating_sub(found.len());
         found.extend(incomplete.take(room).map(|replica| Trouble {

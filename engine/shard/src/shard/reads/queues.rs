@@ -11,6 +11,7 @@
 //! - A read ends at once when its connection closes, and at its next slice when it is cancelled.
 //! - The queues of roles that only read are four further kinds, which share no bound and no pause
 //!   with those of clients.
+//! - A read that waits for old history takes no slices. It is refused if that is out of reach.
 //! - A read is refused if its replica's state is replaced by a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -20,6 +21,7 @@ use net::request::{RequestHead, Status};
 use net::tls::name::Holder;
 use net::transport::ConnectionId;
 use raft::ids::{Index, Time};
+use raft::old_history::Wait;
 use raft::state_machine::{QueryCost, QueryProgress, QuerySlice, StateMachine};
 
 use crate::clock::Clock;
@@ -30,6 +32,7 @@ use crate::operations::SESSION_OF;
 use crate::shard::reads::claims::Claims;
 use crate::shard::reads::meter::{Meter, Share};
 use crate::shard::reads::senders::Senders;
+use crate::turn::recall;
 use crate::turn::reply::{Position, Replies};
 
 /// The number of kinds of queues.
@@ -89,6 +92,13 @@ impl Read {
         (self.cost.reply_bytes_max).clamp(REPLY_BYTES_MIN, limits::READ_QUEUE_BYTES_MAX)
     }
 
+    fn wait<M: StateMachine>(&self, replica: &Replica<M>) -> Wait {
+        let work = self.work.as_ref();
+        work.map_or(Wait::None, |work| {
+            recall::wait_of(&replica.machine, &work.progress)
+        })
+    }
+
     /// Runs a slice, unless the reply is complete. Once it is, returns the index that it shows.
     fn advance<M: StateMachine>(
         &mut self,
@@ -111,6 +121,8 @@ impl Read {
 struct Queue {
     waiting: VecDeque<Read>,
     running: VecDeque<Read>,
+    /// The reads that wait for pages of old history.
+    blocked: VecDeque<Read>,
     /// The reads whose replies are complete, but are held back.
     finished: VecDeque<Read>,
     /// The token and the counted bytes of each reply that the transport has not sent yet.
@@ -158,6 +170,8 @@ pub(crate) struct Serving<'a, M> {
     /// Receives the connections that must be closed, because their unread replies keep other reads
     /// from beginning.
     pub(crate) deaf: &'a mut Vec<ConnectionId>,
+    /// Receives the groups in which a read has begun to wait for old history.
+    pub(crate) missing: &'a mut BTreeSet<u32>,
 }
 
 /// All reads of one core that wait for memory, run, or wait for the transport.
@@ -261,7 +275,12 @@ impl Reads {
             let Some(mut queue) = self.queues.remove(&(connection, kind)) else {
                 continue;
             };
-            let reads = [&mut queue.waiting, &mut queue.running, &mut queue.finished];
+            let reads = [
+                &mut queue.waiting,
+                &mut queue.running,
+                &mut queue.blocked,
+                &mut queue.finished,
+            ];
             for read in reads.map(std::mem::take).into_iter().flatten() {
                 self.end(&mut queue, kind, read);
             }
@@ -271,6 +290,25 @@ impl Reads {
             self.senders.remove(queue.holder, (connection, kind));
             self.stuck = 0;
         }
+    }
+
+    /// Lets the reads continue that no longer wait for old history. Returns true if there are any.
+    pub(crate) fn unblock<M: StateMachine>(&mut self, replicas: &[Replica<M>]) -> bool {
+        let mut is_any = false;
+        for queue in self.queues.values_mut() {
+            for read in std::mem::take(&mut queue.blocked) {
+                let replica = &replicas[read.slot as usize];
+                let is_lost =
+                    replica.restores != read.restores || self.cancelled.contains(&read.id());
+                if !is_lost && read.wait(replica).is_for_pages() {
+                    queue.blocked.push_back(read);
+                } else {
+                    queue.running.push_back(read);
+                    (is_any, self.stuck) = (true, 0);
+                }
+            }
+        }
+        is_any
     }
 
     /// Frees the memory of the reply with this token, if it is the reply to a read.
@@ -373,12 +411,22 @@ impl Reads {
         let replica = &mut serving.replicas[read.slot as usize];
         let (head, leader) = (read.request.head, replica.raft.leader());
         let is_lost = replica.is_void || replica.restores != read.restores;
-        if is_lost || self.cancelled.contains(&read.id()) {
+        let is_ended = is_lost || self.cancelled.contains(&read.id());
+        if is_ended || read.wait(replica) == Wait::Failed {
             self.end(queue, kind, read);
-            (serving.replies).refuse(connection, &head, Status::Unavailable, leader);
+            let status = if is_ended {
+                Status::Unavailable
+            } else {
+                Status::Busy
+            };
+            (serving.replies).refuse(connection, &head, status, leader);
             return true;
         }
         match read.advance(replica, &mut |cost| meter.spend(cost)) {
+            None if read.wait(replica).is_for_pages() => {
+                serving.missing.insert(read.slot);
+                queue.blocked.push_back(read);
+            }
             None => queue.running.push_back(read),
             Some(_) if !may_send => queue.finished.push_back(read),
             Some(index) => {

@@ -2,6 +2,7 @@
 
 use super::{Fetch, FetchStage, FetchStep, Gathering};
 use crate::context::{Context, Interfaces, Slice, Wants};
+use crate::group::chapter_list::ChapterList;
 use crate::group::fault::{Fault, FaultKind};
 use crate::group::hard_state::Base;
 use crate::group::manifest::Manifest;
@@ -35,6 +36,7 @@ impl Snapshots {
             .stop(slot, replica, &mut *context.io.archive, now);
         history.sealing.stop(slot, &mut *context.io.archive, now);
         replica.is_void = true;
+        self.old.is_lacking |= gathering.manifest.chapters.listed().0 > 0;
         replica.restores += 1;
         replica.machine.begin_restore();
         fetch.stage = FetchStage::Restoring(gathering, 0);
@@ -136,6 +138,12 @@ impl Snapshots {
             for (name, _) in gathering.manifest.files() {
                 files.strays.remove(&name);
             }
+            for name in files.leave_out(
+                gathering.manifest.group,
+                gathering.manifest.chapters.listed().0,
+            ) {
+                context.io.archive.retire(now.0, name);
+            }
             files.chapters.clear();
             // Keep the replica's own current snapshot on disk until a newer one replaces it.
             if gathering.manifest.last.index != files.snapshot_index() {
@@ -221,6 +229,12 @@ impl Snapshots {
         replica.is_void = false;
         replica.level = 0;
         replica.reach(replica.machine.level());
+        for name in replica
+            .files
+            .leave_out(manifest.group, manifest.chapters.listed().0)
+        {
+            context.io.archive.retire(now.0, name);
+        }
         replica.files.chapters.clone_from(&manifest.chapters);
         let is_asked = replica.commit > replica.applied || !replica.confirmed.is_empty();
         if is_asked && !replica.is_ready {

@@ -1,6 +1,7 @@
 //! Begins a snapshot or a chapter, and produces its pieces.
 
 use super::{Content, InProgress};
+use crate::group::chapter_list::ChapterList;
 use crate::group::manifest::{FileId, Manifest, chapter_name, snapshot_name};
 use crate::group::replica::Replica;
 use crate::limits;
@@ -106,13 +107,14 @@ pub(super) fn begin_chapter<M: StateMachine>(
     replica: &Replica<M>,
     handed: u64,
 ) -> Option<InProgress> {
-    if !replica.is_sound() || replica.files.is_fetching {
+    // A damaged replica writes chapters too, or it would run out of memory before it has caught up.
+    if replica.is_void || replica.files.is_fetching {
         return None;
     }
     let number = replica.machine.due_chapter()?;
     assert_eq!(
         number,
-        replica.files.chapters.len() as u64,
+        replica.files.chapters.end(),
         "chapters come in order"
     );
     let number = number + handed;
@@ -143,11 +145,15 @@ pub(super) fn begin_snapshot<M: StateMachine>(
         return None;
     }
     replica.files.log_bytes = 0;
+    let first_chapter = replica
+        .machine
+        .old_history()
+        .map_or(0, |old| old.first_chapter());
     let what = Content::Snapshot {
         last: EntryId { term, index },
         membership: replica.raft.membership_at(index).clone(),
         digest: replica.machine.digest(),
-        chapters: replica.files.chapters.len(),
+        chapters: first_chapter..replica.files.chapters.end(),
     };
     Some(InProgress::new(
         slot,

@@ -2,6 +2,7 @@
 
 use super::{Content, InProgress};
 use crate::context::{Context, Interfaces};
+use crate::group::chapter_list::ChapterList;
 use crate::group::group_files::Lent;
 use crate::group::hard_state::Base;
 use crate::group::manifest::{FileId, Manifest, chapter_name, manifest_name, snapshot_name};
@@ -62,7 +63,7 @@ impl Snapshots {
                     digest,
                     membership,
                     image: file,
-                    chapters: replica.files.chapters[..chapters].to_vec(),
+                    chapters: replica.files.chapters.between(chapters.start, chapters.end),
                     sealed: Vec::new(),
                 };
                 let (bytes, digest) = manifest.encode();
@@ -110,6 +111,7 @@ impl Snapshots {
         } else {
             replica.files.strays.remove(&name);
             replica.files.chapters.push(file);
+            self.old.due.insert(slot);
             // Evict older chapters from the page cache, since they are seldom read. Keep those that
             // the state machine will read again to build an index.
             replica
@@ -169,9 +171,21 @@ impl Snapshots {
         for (name, _) in manifest.files() {
             files.strays.remove(&name);
         }
+        for name in files.leave_out(manifest.group, manifest.chapters.listed().0) {
+            context.io.archive.cool(now.0, name);
+            context.io.archive.retire(now.0, name);
+            // The state machine looks after its old history itself.
+            context.metrics.faults.retain(|fault| fault.name != name);
+        }
         let older = files.manifest.replace(manifest);
         if let Some(older) = older.filter(|older| older.last.index != kept) {
             files.retired.push((older.last.index.0, older.image));
+            replica
+                .first_chapters
+                .retain(|(index, _)| files.retired.iter().any(|one| one.0 == *index));
+            replica
+                .first_chapters
+                .push((older.last.index.0, older.chapters.listed().0));
         }
         // A fetch in progress may reuse the unused files, so they are kept in that case.
         if !self.fetches.has(slot) {

@@ -38,6 +38,8 @@ pub(super) struct SubRequest {
     pub(super) body: Bytes,
     pub(super) crc: u32,
     pub(super) tries: u32,
+    /// The number of the tries that a core has refused, and that will never be executed.
+    pub(super) refusals: u32,
     pub(super) began_at: Time,
     pub(super) state: SubRequestState,
 }
@@ -250,6 +252,7 @@ impl Coordinator {
                 crc: net::checksum::crc(&ask.body),
                 body: ask.body,
                 tries: 0,
+                refusals: 0,
                 began_at: now,
                 state: SubRequestState::Asked(0, now),
             };

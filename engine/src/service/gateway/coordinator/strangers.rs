@@ -30,6 +30,7 @@ fn a_region_answers_for_its_own_groups_only() {
             body: Bytes::new(),
             crc: 0,
             tries: 0,
+            refusals: 0,
             began_at: Time(0),
             state: SubRequestState::Asked(0, Time(0)),
         };

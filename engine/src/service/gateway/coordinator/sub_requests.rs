@@ -92,8 +92,9 @@ impl Coordinator {
             self.sub_requests.remove(&head.id);
             return;
         }
-        if !is_abroad && self.has_to_wait(sub_request, head, &body) {
-            return self.wait_or_withdraw(head.id, &body, now, out);
+        if !is_abroad && (head.is_deferred() || self.has_to_wait(sub_request, head, &body)) {
+            let is_held = head.is_deferred() || sessions::is_held(&body);
+            return self.wait_or_withdraw(head.id, is_held, now, out);
         }
         match head.status {
             Status::Ok => {
@@ -111,7 +112,8 @@ impl Coordinator {
                 let in_flight = sub_request.in_flight;
                 self.refused(in_flight, head.status, now, out);
             }
-            _ => self.ask_later(head.id, now),
+            Status::Unavailable => self.ask_later(head.id, now),
+            _ => self.wait_or_withdraw(head.id, false, now, out),
         }
     }
 
@@ -249,6 +251,7 @@ impl Coordinator {
             body: Bytes::from_static(&[0; 16]),
             crc: crc(&[0; 16]),
             tries: 0,
+            refusals: 0,
             began_at: now,
             state: SubRequestState::Asked(place, now),
         };
@@ -287,6 +290,7 @@ impl Coordinator {
             crc: crc(&ask.body),
             body: ask.body,
             tries: 0,
+            refusals: 0,
             began_at: now,
             state: SubRequestState::Asked(0, now),
         };

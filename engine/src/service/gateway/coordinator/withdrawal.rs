@@ -1,16 +1,16 @@
-//! Hands a ledger client back the events that have to wait for an open chain.
+//! Hands a ledger client back the events that have to wait for an open chain or for old history.
 //!
 //! A group executes its part of a write as a whole, or not at all while one event depends on an
-//! intent. That can last as long as another region is silent. A ledger client joins unrelated calls
-//! in one request, so it takes the part back and sends its calls again separately.
+//! intent or on a page in the object store. That can last as long as another region or the store is
+//! silent. A ledger client joins unrelated calls in one request, so it takes the part back and sends
+//! its calls again separately.
 //!
-//! - A part is withdrawn only if it was sent once, because an earlier copy might still be executed.
+//! - A part is withdrawn only if every copy of it was refused, because another might still be executed.
 //! - A request with cross-group chains is not withdrawn, because these must follow its parts.
 
 use ledger::status::CreateResult;
 use net::tigerbeetle::batches::{self, Batches};
 use raft::ids::Time;
-use shard::sessions;
 use zerocopy::IntoBytes;
 
 use crate::service::gateway::coordinator::plan::Phase;
@@ -26,18 +26,20 @@ impl Coordinator {
         self
     }
 
-    /// Handles an answer which says that the sub-request `id` has to wait. The sub-request is
-    /// withdrawn if it may be, and is otherwise repeated later.
+    /// Handles an answer which says that a copy of the sub-request `id` was not executed. `is_held`
+    /// is true if only some of its events have to wait. It is then withdrawn if it may be, and is
+    /// otherwise repeated later.
     pub(super) fn wait_or_withdraw(
         &mut self,
         id: u64,
-        answer: &[u8],
+        is_held: bool,
         now: Time,
         out: &mut Vec<Effect>,
     ) {
-        let sub_request = &self.sub_requests[&id];
+        let sub_request = self.sub_requests.get_mut(&id).expect("it was answered");
+        sub_request.refusals += 1;
         let (request, part) = (sub_request.in_flight, sub_request.part);
-        let may_withdraw = self.withdraws && sub_request.tries == 1 && sessions::is_held(answer);
+        let may_withdraw = self.withdraws && sub_request.refusals == sub_request.tries && is_held;
         let Some(in_flight) = self.in_flight.get(&request).filter(|_| may_withdraw) else {
             return self.ask_later(id, now);
         };

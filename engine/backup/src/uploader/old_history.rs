@@ -1,0 +1,129 @@
+//! The uploader's part in old history: it stores a leader's files, and reads parts for any replica.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
+
+use cold::store::ObjectStore;
+use shard::history::orders::{Event, Order};
+
+use super::procedures::{Done, Queue};
+use super::{Answer, Uploader, Work};
+use crate::error::ObjectError;
+use crate::old_history::{self, PartReader};
+use crate::runner::Runner;
+
+pub(super) const OLD_READS_AT_ONCE: usize = 64;
+pub(super) const OLD_UPLOADS_AT_ONCE: usize = 10;
+
+/// The number of attempts of a read's request. A client may be waiting, and a peer may have the page.
+pub(super) const OLD_READ_ATTEMPTS: u32 = 2;
+
+/// A store that the cluster used before, and that is only read.
+pub(super) struct PreviousStore<S> {
+    runner: Runner<S>,
+    reader: PartReader,
+    reads: Queue,
+}
+
+impl<S> PreviousStore<S> {
+    pub(super) fn is_idle(&self) -> bool {
+        self.reads.is_empty()
+    }
+}
+
+impl<S: ObjectStore> Uploader<S> {
+    /// Lets replicas read the old history that their own store lacks from this one.
+    pub fn read_also(&mut self, previous: S) {
+        let runner = Runner::new(previous, false);
+        self.previous = Some(PreviousStore {
+            reader: PartReader::new(runner.store().with_attempts(OLD_READ_ATTEMPTS)),
+            reads: Queue::new(OLD_READS_AT_ONCE),
+            runner,
+        });
+    }
+
+    pub(super) fn order_old(&mut self, group: u64, order: Order) {
+        match order {
+            Order::ReadOld {
+                token,
+                is_previous,
+                file,
+                offset,
+                bytes,
+            } => {
+                let (reader, reads) = match self.previous.as_mut().filter(|_| is_previous) {
+                    Some(previous) => (previous.reader.clone(), &mut previous.reads),
+                    None => (self.old_reader.clone(), &mut self.old_reads),
+                };
+                reads.push(group, async move {
+                    Done::OldRead(token, reader.read((group, file), offset, bytes).await)
+                });
+            }
+            Order::StoreOld {
+                token,
+                file,
+                pieces,
+            } => {
+                let (store, policy) = (self.runner.store(), self.policy);
+                self.old_uploads.push(group, async move {
+                    let content = { pieces }.concat();
+                    Done::OldUpload(
+                        token,
+                        old_history::put(&store, (group, file), &content, policy).await,
+                    )
+                });
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn read_previous(&mut self, now: u64, wall: u64) {
+        let mut done = Vec::new();
+        if let Some(PreviousStore { runner, reads, .. }) = &mut self.previous {
+            let all = poll_fn(|context| {
+                reads.poll(context, &mut done);
+                Poll::Ready(())
+            });
+            // The future above is always ready, and its results are in `done`.
+            let _ = runner.poll(pin!(all), now, wall);
+        }
+        for (group, done) in done {
+            if let Done::OldRead(token, result) = done {
+                self.old_read(group, token, result);
+            }
+        }
+    }
+
+    pub(super) fn old_read(
+        &mut self,
+        group: u64,
+        token: u64,
+        result: Result<Vec<u8>, ObjectError>,
+    ) {
+        match &result {
+            Ok(bytes) => self.old_bytes += bytes.len() as u64,
+            Err(ObjectError::Missing(_)) => {}
+            Err(error) => {
+                self.trouble = Some(format!(
+                    "the old history of group {group} cannot be read: {error}"
+                ))
+            }
+        }
+        let event = Event::Old(token, old_history::answer(result));
+        self.answers.push_back((group, Answer::Event(event)));
+    }
+
+    pub(super) fn old_uploaded(&mut self, group: u64, token: u64, result: Result<(), ObjectError>) {
+        self.refusals.remove(&(group, Work::OldHistory));
+        if let Err(error) = &result {
+            self.fail(
+                group,
+                Work::OldHistory,
+                format!("the old history of group {group}: {error}"),
+            );
+        }
+        let event = Event::Old(token, old_history::answer(result.map(|()| Vec::new())));
+        self.answers.push_back((group, Answer::Event(event)));
+    }
+}

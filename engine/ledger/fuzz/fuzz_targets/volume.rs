@@ -1,0 +1,13 @@
+//! Fuzzes the heads of volumes and the record of progress, with valid checksums: reads must not panic.
+
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+#[allow(dead_code)]
+#[path = "../../tests/aged.rs"]
+mod aged;
+#[path = "../../tests/hostile_volumes.rs"]
+mod hostile_volumes;
+
+fuzz_target!(|input: &[u8]| hostile_volumes::check_volume(input));

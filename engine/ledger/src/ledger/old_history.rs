@@ -1,0 +1,195 @@
+//! The ledger's part in keeping old history out of memory: it applies the entries that move the
+//! horizon and that recall rows, and connects its keeper and its readers to their owner.
+
+use raft::levels::HORIZON_LEVEL;
+use raft::old_history::{Conditions, FileAnswer, FileOrder, OldHistory, Recall, Report, Wait};
+use raft::state_machine::{QueryProgress, StateMachine};
+use zerocopy::{FromBytes, IntoBytes};
+
+use crate::instruction::Request;
+use crate::ledger::recall::{self, Search};
+use crate::ledger::{Ledger, reads};
+use crate::tables::horizon::{Horizon, MOVE_HORIZON, RECALL, Recalled};
+use crate::volumes::PageCache;
+use crate::volumes::keeper::Keeper;
+use crate::volumes::names::{CHILD_BITS, CHILDREN};
+use crate::volumes::reader::Reader;
+
+/// The number of whole volumes that stay above the horizon, so that a prompt retry needs no recall
+/// and followers have had time to make the volumes below it.
+const VOLUMES_ABOVE: usize = 2;
+
+/// The number of volumes above the horizon from which new transfers are refused as "busy".
+const VOLUMES_ABOVE_MAX: usize = 64;
+
+/// The number of volumes that may stay above the first horizon. Until an upgraded ledger has come
+/// that close, it keeps writing the indexes of older versions.
+const VOLUMES_ABOVE_FIRST: usize = 4;
+
+impl Ledger {
+    /// Makes the ledger read its old history through this cache instead of a small one of its own.
+    /// Call it before anything is applied or restored.
+    pub fn read_through(&mut self, cache: PageCache) {
+        let row_bits = self.limits.chapter_row_bits().unwrap_or(0);
+        self.books.transfers.rows_mut().old_mut().reader = Reader::new(cache.clone(), row_bits);
+        (self.cache, self.keeper) = (Some(cache), None);
+    }
+
+    /// Returns the number of rows in a volume of height 1.
+    const fn volume_rows(&self) -> usize {
+        self.limits.chapter_rows << CHILD_BITS
+    }
+
+    pub(super) fn has_volumes(&self) -> bool {
+        self.limits.chapter_rows > 0 && self.level() >= HORIZON_LEVEL
+    }
+
+    /// Returns the highest horizon that the log is known to have.
+    fn horizon_ahead(&self) -> Horizon {
+        let applied = self.books.transfers.rows().old().horizon;
+        core::cmp::max_by_key(applied, self.expected, |horizon| horizon.rows.get())
+    }
+
+    /// Applies an entry that only leaders propose. One that is malformed changes nothing.
+    pub(super) fn apply_own(&mut self, operation: u8, payload: &[u8]) {
+        match (operation, payload) {
+            _ if !self.has_volumes() => {}
+            (MOVE_HORIZON, _) => {
+                let horizon = Horizon::read_from_bytes(payload).unwrap_or_default();
+                let (rows, table) = (horizon.rows.get() as usize, self.books.transfers.rows());
+                if rows > table.old().rows()
+                    && rows < table.len()
+                    && rows.is_multiple_of(self.volume_rows())
+                {
+                    self.books.move_horizon(horizon);
+                }
+            }
+            (RECALL, [adds, rows @ ..]) => {
+                let old = self.books.transfers.rows_mut().old_mut();
+                if *adds == 0 {
+                    old.forget_recalled();
+                }
+                let rows = <[Recalled]>::ref_from_bytes(rows).unwrap_or_default();
+                rows.iter().for_each(|row| old.recall(row));
+            }
+            _ => {}
+        }
+    }
+
+    /// Performs one step of a recall; see `StateMachine::recall`.
+    pub(super) fn recall_rows(
+        &self,
+        operation: u8,
+        payload: &[u8],
+        progress: &mut QueryProgress,
+    ) -> Recall {
+        let (horizon, table) = (self.horizon_ahead(), self.books.transfers.rows());
+        let end = horizon.rows.get() as usize;
+        let request = (end > 0).then(|| Request::parse(operation, payload));
+        let Some(Ok(Request::Write(request))) = request else {
+            return Recall::Ready(Vec::new());
+        };
+        let is_crowded = table.attached() >= end + VOLUMES_ABOVE_MAX * self.volume_rows();
+        // A new leader that has not applied the rows below the horizon cannot judge their outcomes.
+        if is_crowded && super::demands(&request).1 || table.len() < end {
+            return Recall::Busy;
+        }
+        let search = progress
+            .take()
+            .and_then(|any| any.downcast::<Search>().ok());
+        if search.is_none() && !recall::may_need_rows(&request, &self.books, &horizon) {
+            return Recall::Ready(Vec::new());
+        }
+        let mut search = search.unwrap_or_else(|| Box::new(Search::new(&request, &self.books)));
+        let recall = self.reading(|| search.advance(&self.books, &horizon));
+        *progress = Some(search);
+        recall
+    }
+
+    /// Runs a function that sees the old history itself, and not only the recalled rows.
+    pub(super) fn reading<T>(&self, read: impl FnOnce() -> T) -> T {
+        let old = self.books.transfers.rows().old();
+        let was_reading = old.is_reading.replace(true);
+        let result = read();
+        old.is_reading.set(was_reading);
+        result
+    }
+}
+
+impl OldHistory for Ledger {
+    fn advance(&mut self, conditions: &Conditions, orders: &mut Vec<(u64, u64, FileOrder)>) {
+        let volume_rows = self.volume_rows();
+        let (chapters, old) = self.books.transfers.rows_mut().chapters_and_old();
+        if chapters.rows() < volume_rows || self.restore.is_some() {
+            return;
+        }
+        let keeper = self.keeper.get_or_insert_with(|| Keeper::new(&old.reader));
+        let horizon = ((old.rows() / volume_rows) as u64, old.horizon.seal.get());
+        keeper.advance((chapters, horizon), &mut old.reader, conditions, orders);
+        self.books.transfers.unmap();
+    }
+
+    fn answer(&mut self, token: u64, answer: FileAnswer) {
+        if let Some(keeper) = &mut self.keeper {
+            keeper.answer(
+                &mut self.books.transfers.rows_mut().old_mut().reader,
+                token,
+                answer,
+            );
+        }
+    }
+
+    fn due_horizon(&self) -> Option<(u8, Vec<u8>)> {
+        let (table, size) = (self.books.transfers.rows(), self.volume_rows());
+        let (mut horizon, attached) = (table.old().horizon, table.attached() / size);
+        let volumes =
+            (table.old().reader.trusted_rows() / size).min(attached.checked_sub(VOLUMES_ABOVE)?);
+        let first = table.old().rows() / size;
+        if volumes <= first || first == 0 && attached - volumes > VOLUMES_ABOVE_FIRST {
+            return None;
+        }
+        for ordinal in first * CHILDREN..volumes * CHILDREN {
+            let footer = table.chapter_set().mapped(ordinal as u64)?.footer();
+            horizon.id_max = horizon.id_max.get().max(footer.id_max.get()).into();
+            (horizon.timestamp_last, horizon.seal) = (footer.timestamp_last, footer.checksum);
+        }
+        horizon.rows = ((volumes * size) as u64).into();
+        Some((MOVE_HORIZON, horizon.as_bytes().to_vec()))
+    }
+
+    fn expect(&mut self, operation: u8, payload: &[u8]) {
+        if let (MOVE_HORIZON, Ok(horizon)) = (operation, Horizon::read_from_bytes(payload))
+            && horizon.rows.get() > self.expected.rows.get()
+        {
+            self.expected = horizon;
+        }
+    }
+
+    fn wait_of(&self, progress: &QueryProgress) -> Wait {
+        let missed = progress.as_deref().and_then(|any| {
+            let of_recall = any.downcast_ref::<Search>().map(|search| &search.missed);
+            of_recall.or_else(|| reads::missed(any))
+        });
+        let reader = &self.books.transfers.rows().old().reader;
+        missed.map_or(Wait::None, |missed| reader.wait_of(missed))
+    }
+
+    fn first_chapter(&self) -> u64 {
+        let table = self.books.transfers.rows();
+        table.chapter_set().number_at(table.first_kept())
+    }
+
+    fn report(&self) -> Report {
+        let (mut report, table) = (Report::default(), self.books.transfers.rows());
+        report.rows = table.len() as u64;
+        report.rows_in_memory = self.unattached() as u64;
+        report.horizon = table.old().horizon.rows.get();
+        report.chapters_mapped = table.chapter_set().mapped_count() as u64;
+        report.is_complete = report.horizon == 0;
+        report.lacks_rows = self.first_chapter() > 0;
+        if let Some(keeper) = &self.keeper {
+            keeper.report(&table.old().reader, &mut report);
+        }
+        report
+    }
+}

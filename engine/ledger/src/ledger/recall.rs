@@ -1,0 +1,387 @@
+//! The leader's search for the rows below the horizon that applying a write may read.
+//!
+//! Entries that are in the log but not applied yet come before the write, so the search cannot ask
+//! what the write would do now. It finds every row that the write can reach in any such order:
+//!
+//! - the rows with the ids of its events, of the pending transfers that they name, and of their
+//!   witnesses ([`crate::imported`]),
+//! - the record of each transaction, and the reservations and the void that belong to it,
+//! - the row that any of those rows names in its `pending_id`, and
+//! - the transfers with the timestamps of imported accounts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use raft::old_history::Recall;
+use zerocopy::IntoBytes;
+
+use crate::chapter::event_row::{EventRow, RowKind};
+use crate::execute::imported::witness_id;
+use crate::instruction::Write;
+use crate::records::account::{Account, AccountFlags};
+use crate::records::mutants::{Mutant, is_planted};
+use crate::records::row::TransferRow;
+use crate::records::transaction::{Context, Part, id};
+use crate::records::transfer::{Transfer, TransferFlags};
+use crate::tables::books::Books;
+use crate::tables::horizon::{Horizon, RECALL, Recalled};
+use crate::volumes::loader::Missed;
+use crate::volumes::sift::Verdict;
+
+/// The number of rows in one recall entry, which stays below a mebibyte with them.
+const ENTRY_ROWS: usize = 7_000;
+
+/// The number of ids and timestamps that one step looks up in chapters.
+const LOOKUPS_AT_ONCE: usize = 256;
+
+/// Something that a write may look up.
+#[derive(Clone, Copy)]
+enum Need {
+    Id(u128),
+    /// The id of a pending transfer, whose outcome is needed too.
+    Pending(u128),
+    Timestamp(u64),
+}
+
+/// Passes everything that a write names to `need`.
+#[inline(always)]
+fn needs(request: &Write<'_>, books: &Books, mut need: impl FnMut(Need)) {
+    #[inline(always)]
+    fn of_transfer(event: &Transfer, need: &mut impl FnMut(Need)) {
+        need(Need::Id(event.id.get()));
+        if event.flags().has(TransferFlags::RESOLVING) {
+            need(Need::Pending(event.pending_id.get()));
+        } else if event.flags().has(TransferFlags::PENDING) {
+            need(Need::Id(witness_id(event)));
+        }
+    }
+    fn of_account(event: &Account, need: &mut impl FnMut(Need)) {
+        if event.flags().has(AccountFlags::IMPORTED) {
+            need(Need::Timestamp(event.timestamp.get()));
+        }
+    }
+    match request {
+        Write::CreateTransfers(events) => events
+            .iter()
+            .for_each(|event| of_transfer(event, &mut need)),
+        Write::CreateAccounts(events) => {
+            events.iter().for_each(|event| of_account(event, &mut need))
+        }
+        Write::SetCreditLimits(events) => events
+            .iter()
+            .for_each(|event| need(Need::Id(event.id.get()))),
+        Write::Reserve(asked) => {
+            for (head, own) in asked {
+                let (number, context) = (head.number.get(), head.context());
+                need(Need::Id(number));
+                for (place, event) in own.iter().enumerate() {
+                    if context.has(Context::ACCOUNTS) {
+                        of_account(zerocopy::transmute_ref!(event), &mut need);
+                    }
+                    if !context.has(Context::ACCOUNTS) || context.fingerprint == 0 {
+                        of_transfer(event, &mut need);
+                    }
+                    if context.fingerprint == 0 {
+                        need(Need::Id(id(number, Part::Reservation, place)));
+                        need(Need::Id(id(number, Part::Void, place)));
+                    }
+                }
+            }
+        }
+        Write::Resolve(asked) => {
+            // The record of an intent that is open now will lie above the horizon.
+            let numbers = asked.iter().map(|one| one.number.get());
+            let ended = numbers.filter(|number| books.transactions.intents.get(*number).is_none());
+            ended.for_each(|number| need(Need::Id(number)));
+        }
+        Write::Pulse(())
+        | Write::CloseTime(_)
+        | Write::MarkMoment(_)
+        | Write::RaiseLimits(_)
+        | Write::MarkPartnerPayments(_) => {}
+    }
+}
+
+impl Books {
+    /// Returns whether a row above the horizon may lead to a reservation below it. That is so only
+    /// while coordinators of older versions are at work, or shortly after.
+    fn has_recent_promises(&self) -> bool {
+        let old = self.transfers.rows().old();
+        old.promised_at + 1 >= old.rows() as u64 || self.transactions.has_reservations()
+    }
+}
+
+/// Returns false if the facts in the horizon prove that the write needs no old row.
+pub(super) fn may_need_rows(request: &Write<'_>, books: &Books, horizon: &Horizon) -> bool {
+    let (id_max, mut is_any) = (horizon.id_max.get(), false);
+    let id_max = if books.has_recent_promises() {
+        u128::MAX
+    } else {
+        id_max
+    };
+    needs(request, books, |need| {
+        is_any |= match need {
+            Need::Id(id) | Need::Pending(id) => id <= id_max,
+            Need::Timestamp(timestamp) => timestamp <= horizon.timestamp_last.get(),
+        }
+    });
+    is_any
+}
+
+/// One need, and how far it has been searched.
+struct Item {
+    need: Need,
+    /// The number of rows that have been searched completely.
+    searched: usize,
+    /// True once the roots have shown that a volume may have the id.
+    is_sifted: bool,
+    row: Option<usize>,
+}
+
+/// The progress of the search for one write.
+#[derive(Default)]
+pub(super) struct Search {
+    items: Vec<Item>,
+    /// The ids that rows have led to.
+    followed: BTreeSet<(u128, bool)>,
+    found: BTreeMap<usize, Recalled>,
+    /// The number of rows below the horizon in the previous step.
+    end: usize,
+    pub(super) missed: Missed,
+}
+
+impl Search {
+    pub(super) fn new(request: &Write<'_>, books: &Books) -> Self {
+        let mut search = Self::default();
+        needs(request, books, |need| search.add(need));
+        search
+    }
+
+    fn add(&mut self, need: Need) {
+        self.items.push(Item {
+            need,
+            searched: 0,
+            is_sifted: false,
+            row: None,
+        });
+    }
+
+    fn follow(&mut self, id: u128, is_pending: bool) {
+        if id != 0 && self.followed.insert((id, is_pending)) {
+            self.add(if is_pending {
+                Need::Pending(id)
+            } else {
+                Need::Id(id)
+            });
+        }
+    }
+
+    /// Adds the needs to which a row leads.
+    fn follow_row(&mut self, event: &EventRow) {
+        let number = event.fields().id.get();
+        if event.kind() == RowKind::Transfer {
+            self.follow(event.fields().pending_id.get(), false);
+        } else if let Some(record) = event.as_record()
+            && !record.is_of_intent()
+            && record.refusal.is_none()
+        {
+            self.follow(id(number, Part::Void, 0), false);
+            for place in 0..record.events as usize {
+                self.follow(id(number, Part::Reservation, place), place == 0);
+            }
+        }
+    }
+
+    /// Continues the search below this horizon. The caller must have put the books into reading.
+    pub(super) fn advance(&mut self, books: &Books, horizon: &Horizon) -> Recall {
+        let (end, reader) = (
+            horizon.rows.get() as usize,
+            &books.transfers.rows().old().reader,
+        );
+        if core::mem::replace(&mut self.end, end) != end && !is_planted(Mutant::OldHorizonAccepted)
+        {
+            self.items
+                .iter_mut()
+                .for_each(|item| item.is_sifted = false);
+        }
+        let mut lookups = 0;
+        loop {
+            let known = self.items.len();
+            let open = self.settle_in_memory(books, horizon);
+            if open.is_empty() && self.items.len() == known {
+                return Recall::Ready(self.entries());
+            }
+            if open.is_empty() {
+                continue;
+            }
+            if reader.covers(end) {
+                let maybe = self.sift(books, open);
+                for at in maybe.into_iter().take(LOOKUPS_AT_ONCE - lookups) {
+                    lookups += 1;
+                    self.look_up(books, at);
+                }
+            }
+            self.missed = reader.take_missed();
+            if !self.missed.is_empty() || lookups == LOOKUPS_AT_ONCE {
+                return Recall::Unfinished;
+            }
+        }
+    }
+
+    /// Settles the items that need no volume, and returns the positions of the others.
+    fn settle_in_memory(&mut self, books: &Books, horizon: &Horizon) -> Vec<usize> {
+        let (end, has_promises) = (self.end, books.has_recent_promises());
+        let mut open = Vec::with_capacity(self.items.len());
+        for at in 0..self.items.len() {
+            let Item { need, searched, .. } = self.items[at];
+            if searched >= end || searched > 0 && is_planted(Mutant::OldHorizonAccepted) {
+                continue;
+            }
+            let is_settled = match need {
+                Need::Timestamp(timestamp) => timestamp > horizon.timestamp_last.get(),
+                Need::Id(id) | Need::Pending(id) => {
+                    if has_promises {
+                        self.follow_recent(books, id);
+                    }
+                    let is_pending = matches!(need, Need::Pending(_));
+                    id > horizon.id_max.get() || is_pending && self.copy_open(books, at, id)
+                }
+            };
+            match is_settled {
+                true => self.items[at].searched = end,
+                false => open.push(at),
+            }
+        }
+        open
+    }
+
+    /// Follows the row above the horizon that has this id, or the reservation that will get it.
+    fn follow_recent(&mut self, books: &Books, id: u128) {
+        if let Some(row) = books.transfers.find_mapped(id) {
+            self.follow_row(&books.transfers.event(row));
+        } else if books.transactions.is_promised(id) {
+            let mut promises = books.pendings.promises();
+            if let Some(promise) = promises.find(|promise| promise.pending_id == id) {
+                self.follow(promise.id.get(), true);
+            }
+        }
+    }
+
+    /// Copies a pending transfer that is still open, and returns false if there is none. An entry
+    /// before the write may end it, and then the write needs its row.
+    fn copy_open(&mut self, books: &Books, at: usize, id: u128) -> bool {
+        let Some(slot) = books.pendings.find(id, books.hasher.hash(id)) else {
+            return false;
+        };
+        let reservation = books.pendings.reservation(slot);
+        let row = reservation.row.0 as usize;
+        if row < self.end {
+            // If it ends and the horizon passes that end, the search must find its outcome.
+            self.items[at].row = Some(row);
+            self.note(row, EventRow::of(&reservation.transfer), 0);
+        }
+        true
+    }
+
+    fn note(&mut self, row: usize, event: EventRow, outcome: u64) {
+        let recalled = self.found.entry(row).or_insert(Recalled {
+            row: (row as u64).into(),
+            outcome: 0.into(),
+            event,
+        });
+        recalled.outcome = recalled.outcome.get().max(outcome).into();
+        self.follow_row(&event);
+    }
+
+    /// Settles the ids that no volume has, and returns the items that must be looked up.
+    fn sift(&mut self, books: &Books, open: Vec<usize>) -> Vec<usize> {
+        let (mut maybe, mut places, mut ids) = (Vec::new(), Vec::new(), Vec::new());
+        for at in open {
+            match &self.items[at] {
+                Item {
+                    need: Need::Id(id) | Need::Pending(id),
+                    is_sifted: false,
+                    row: None,
+                    searched,
+                } => {
+                    places.push(at);
+                    ids.push((*id, *searched));
+                }
+                _ => maybe.push(at),
+            }
+        }
+        let verdicts = books.transfers.rows().old().reader.sift(&ids, self.end);
+        for (at, verdict) in places.into_iter().zip(verdicts) {
+            match verdict {
+                Verdict::Absent => self.items[at].searched = self.end,
+                Verdict::Unknown => {}
+                Verdict::Maybe => {
+                    self.items[at].is_sifted = true;
+                    maybe.push(at);
+                }
+            }
+        }
+        maybe
+    }
+
+    /// Looks an item up in the chapters. It stays open if a page is missed.
+    fn look_up(&mut self, books: &Books, at: usize) {
+        let reader = &books.transfers.rows().old().reader;
+        if reader.is_saturated() {
+            return;
+        }
+        let (
+            Item {
+                need,
+                searched,
+                row,
+                ..
+            },
+            misses,
+        ) = (&self.items[at], reader.misses());
+        let found = match (*need, *row) {
+            (_, Some(row)) => Some((row, self.found[&row].event)),
+            (Need::Id(id) | Need::Pending(id), _) => reader.find_id(id, *searched..self.end),
+            (Need::Timestamp(timestamp), _) => {
+                reader.first_since(timestamp, self.end).and_then(|row| {
+                    let event = reader.home(row)?.row(row)?;
+                    (event.fields().timestamp == timestamp && reader.misses() == misses)
+                        .then_some((row, event))
+                })
+            }
+        };
+        // A row that was found is right even if pages elsewhere were missed.
+        let (is_pending, misses) = (
+            matches!(need, Need::Pending(_)),
+            if found.is_some() {
+                reader.misses()
+            } else {
+                misses
+            },
+        );
+        if let Some((row, event)) = found {
+            let is_pending = is_pending
+                && event.kind() == RowKind::Transfer
+                && event.has(TransferFlags::PENDING);
+            let outcome = is_pending
+                .then(|| books.outcome_before(TransferRow::new(row), &event.transfer(), self.end));
+            self.items[at].row = Some(row);
+            self.note(
+                row,
+                event,
+                outcome.flatten().map_or(0, |ended| ended as u64),
+            );
+        }
+        if reader.misses() == misses {
+            self.items[at].searched = self.end;
+        }
+    }
+
+    fn entries(&self) -> Vec<(u8, Vec<u8>)> {
+        let rows = Vec::from_iter(self.found.values().copied());
+        let entries = rows.chunks(ENTRY_ROWS).enumerate();
+        let entry = |(nth, rows): (usize, &[Recalled])| {
+            (RECALL, [&[u8::from(nth > 0)], rows.as_bytes()].concat())
+        };
+        entries.map(entry).collect()
+    }
+}

@@ -1,0 +1,146 @@
+//! The horizon, below which applying an entry reads only the rows that the leader has recalled.
+//!
+//! - The horizon and the recalled rows change no reply, timestamp or digest.
+//! - Recalled rows are true for ever, so they may stay until the next recall replaces them.
+//! - Reads see the old history itself, through [`Reader`].
+
+use core::cell::Cell;
+use std::collections::BTreeMap;
+
+use zerocopy::little_endian::{U64, U128};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use crate::chapter::event_row::{EventRow, RowKind};
+use crate::tables::outcomes::Ended;
+use crate::volumes::PageCache;
+use crate::volumes::reader::Reader;
+
+/// The operation of an entry that moves the horizon. `docs/formats-ledger.md` has its payload.
+pub const MOVE_HORIZON: u8 = 226;
+
+/// The operation of an entry with rows from below the horizon, which the next command may need.
+/// Its payload is one byte, which is 1 if the rows add to those of the previous entry, and an array
+/// of rows.
+pub const RECALL: u8 = 227;
+
+/// The position of the horizon, and the facts about the rows below it that need no search.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    FromBytes,
+    IntoBytes,
+    Immutable,
+    KnownLayout,
+    Unaligned,
+)]
+#[repr(C)]
+pub(crate) struct Horizon {
+    /// The number of rows below the horizon, which fill whole volumes.
+    pub(crate) rows: U64,
+    pub(crate) timestamp_last: U64,
+    pub(crate) id_max: U128,
+    /// The checksum of the footer of the last chapter below the horizon.
+    pub(crate) seal: U128,
+}
+
+/// A row from below the horizon, as a recall entry and a snapshot hold it.
+#[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct Recalled {
+    pub(crate) row: U64,
+    /// For a pending transfer that has ended, the number of an [`Ended`], and otherwise 0.
+    pub(crate) outcome: U64,
+    pub(crate) event: EventRow,
+}
+
+/// A group's view of the history below its horizon.
+pub(crate) struct OldRows {
+    pub(crate) horizon: Horizon,
+    /// The number of rows when a reservation of a cross-group transaction was last made or ended.
+    /// It counts from the first horizon on.
+    pub(crate) promised_at: u64,
+    recalled: BTreeMap<usize, Recalled>,
+    ids: BTreeMap<u128, usize>,
+    /// The timestamps of the recalled transfers.
+    timestamps: BTreeMap<u64, usize>,
+    pub(crate) reader: Reader,
+    /// True while a read runs, and false while an entry is applied.
+    pub(crate) is_reading: Cell<bool>,
+}
+
+impl OldRows {
+    pub(crate) fn new(row_bits: Option<u32>) -> Self {
+        Self {
+            horizon: Horizon::default(),
+            promised_at: 0,
+            recalled: BTreeMap::new(),
+            ids: BTreeMap::new(),
+            timestamps: BTreeMap::new(),
+            reader: Reader::new(PageCache::new(0), row_bits.unwrap_or(0)),
+            is_reading: Cell::new(false),
+        }
+    }
+
+    /// Returns the number of rows below the horizon.
+    #[inline]
+    pub(crate) const fn rows(&self) -> usize {
+        self.horizon.rows.get() as usize
+    }
+
+    /// Returns the reader, unless an entry is being applied.
+    #[inline]
+    pub(crate) fn reading(&self) -> Option<&Reader> {
+        self.is_reading.get().then_some(&self.reader)
+    }
+
+    pub(crate) fn forget_recalled(&mut self) {
+        self.recalled.clear();
+        self.ids.clear();
+        self.timestamps.clear();
+    }
+
+    /// Adds a row. One that is not below the horizon is ignored, because the table has it.
+    pub(crate) fn recall(&mut self, recalled: &Recalled) {
+        let (row, fields) = (recalled.row.get() as usize, recalled.event.fields());
+        if row < self.rows() {
+            self.recalled.insert(row, *recalled);
+            if recalled.event.kind() != RowKind::Expiry {
+                self.ids.insert(fields.id.get(), row);
+            }
+            if recalled.event.kind() == RowKind::Transfer {
+                self.timestamps.insert(fields.timestamp.get(), row);
+            }
+        }
+    }
+
+    pub(crate) fn all_recalled(&self) -> impl Iterator<Item = &Recalled> {
+        self.recalled.values()
+    }
+
+    #[inline]
+    pub(crate) fn recalled_id(&self, id: u128) -> Option<usize> {
+        self.ids.get(&id).copied()
+    }
+
+    pub(crate) fn has_recalled_timestamp(&self, timestamp: u64) -> bool {
+        self.timestamps.contains_key(&timestamp)
+    }
+
+    pub(crate) fn recalled_outcome(&self, row: usize) -> Option<Ended> {
+        Ended::from_number(self.recalled.get(&row)?.outcome.get())
+    }
+
+    /// Returns a row that is in no mapped chapter. A reader that misses it gets an empty spent id.
+    #[cold]
+    pub(crate) fn row(&self, row: usize) -> EventRow {
+        let found = match self.reading() {
+            Some(reader) => reader.home(row).and_then(|chapter| chapter.row(row)),
+            None => self.recalled.get(&row).map(|recalled| recalled.event),
+        };
+        found.unwrap_or_else(|| EventRow::spent(0, 0))
+    }
+}

@@ -1,0 +1,146 @@
+//! The bounded cache through which all old history is read.
+//!
+//! It evicts whole files by the clock algorithm: a file that was used since the last round stays
+//! for another. A table's piece is used by nearly every batch of random ids, so pieces leave last.
+
+use core::cell::Cell;
+use core::fmt;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::volumes::head::Head;
+use crate::volumes::pages::{PAGE_BYTES, Page};
+
+/// The smallest size of a cache. One step of any reader fits into it.
+const BYTES_MIN: usize = 32 << 20;
+
+/// A cache for the pages of old history. Clones share it, and a lock guards it, so only the ledgers
+/// of one thread should.
+#[derive(Clone)]
+pub struct PageCache(Arc<Mutex<Cache>>);
+
+impl PageCache {
+    /// Creates an empty cache that holds up to this many bytes, but at least 32 MiB.
+    #[must_use]
+    pub fn new(bytes_max: usize) -> Self {
+        Self::of_exactly(bytes_max.max(BYTES_MIN))
+    }
+
+    /// Creates a cache without the minimum size, for ledgers with very small chapters.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_exactly(bytes_max: usize) -> Self {
+        Self(Arc::new(Mutex::new(Cache {
+            bytes_max,
+            ..Cache::default()
+        })))
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, Cache> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for PageCache {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PageCache").finish_non_exhaustive()
+    }
+}
+
+/// The owner of a file, and the file's number.
+pub(super) type FileKey = (u64, u64);
+
+/// The cached parts of one file.
+#[derive(Default)]
+pub(super) struct File {
+    pages: Vec<Option<Box<Page>>>,
+    pub(super) head: Option<Arc<Head>>,
+    bytes: usize,
+    is_used: Cell<bool>,
+}
+
+impl File {
+    #[inline]
+    pub(super) fn page(&self, number: usize) -> Option<&Page> {
+        self.pages.get(number)?.as_deref()
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Cache {
+    files: BTreeMap<FileKey, File>,
+    /// The files in the order in which the clock visits them. It may name files that are gone.
+    clock: VecDeque<FileKey>,
+    pub(super) bytes: usize,
+    /// The bytes of the groups' filters of ids, which leave less room for pages.
+    pub(super) filter_bytes: usize,
+    pub(super) bytes_max: usize,
+    owners: u64,
+}
+
+impl Cache {
+    /// Returns a number under which a new owner keeps its files apart from all others.
+    pub(super) const fn new_owner(&mut self) -> u64 {
+        self.owners += 1;
+        self.owners
+    }
+
+    /// Returns whether half of the cache would remain for pages beside another filter of this size.
+    pub(super) const fn has_room_for_filter(&self, bytes: usize) -> bool {
+        self.filter_bytes + bytes <= self.bytes_max / 2
+    }
+
+    #[inline]
+    pub(super) fn get(&self, key: FileKey) -> Option<&File> {
+        self.files.get(&key).inspect(|file| file.is_used.set(true))
+    }
+
+    pub(super) fn put_head(&mut self, key: FileKey, head: Arc<Head>) {
+        self.change(key, |file| {
+            file.bytes = head.bytes();
+            file.head = Some(head);
+        });
+    }
+
+    /// Adds verified pages of a file, starting with the page `first`.
+    pub(super) fn put(&mut self, key: FileKey, first: usize, new: impl Iterator<Item = Box<Page>>) {
+        self.change(key, |file| {
+            for (number, page) in (first..).zip(new) {
+                let places = file.pages.len().max(number + 1);
+                file.bytes += (places - file.pages.len()) * size_of::<usize>();
+                file.pages.resize_with(places, || None);
+                if file.pages[number].replace(page).is_none() {
+                    file.bytes += PAGE_BYTES;
+                }
+            }
+        });
+    }
+
+    fn change(&mut self, key: FileKey, change: impl FnOnce(&mut File)) {
+        let file = self.files.entry(key).or_insert_with(|| {
+            self.clock.push_back(key);
+            File::default()
+        });
+        self.bytes -= file.bytes;
+        change(file);
+        self.bytes += file.bytes;
+        file.is_used.set(true);
+        while self.bytes + self.filter_bytes > self.bytes_max
+            && self.files.len() > 1
+            && let Some(oldest) = self.clock.pop_front()
+        {
+            match self.files.get(&oldest) {
+                Some(file) if file.is_used.take() || oldest == key => self.clock.push_back(oldest),
+                _ => self.forget(oldest),
+            }
+        }
+    }
+
+    /// Frees the pages of a file that is unlikely to be read again.
+    pub(super) fn forget(&mut self, key: FileKey) {
+        self.bytes -= self.files.remove(&key).map_or(0, |file| file.bytes);
+        if self.clock.len() > 2 * self.files.len() + 64 {
+            self.clock = self.files.keys().copied().collect();
+        }
+    }
+}

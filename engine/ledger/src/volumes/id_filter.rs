@@ -1,0 +1,106 @@
+//! A Bloom filter in memory over the keys in all tables of ids. It proves most new random ids absent
+//! with one access, where the roots would need one each.
+//!
+//! The filter is split into blocks of 256 bits, and a key sets one bit in each word of one block.
+//! It is never stored, and no answer depends on its size.
+
+use memmap2::{Advice, MmapMut};
+use zerocopy::FromBytes;
+
+use crate::memory::prefetch::prefetch;
+use crate::volumes::cache::PageCache;
+
+type Block = [u32; 8];
+
+/// The number of ids in a block of a full filter, which then lets one new id in 800 through.
+const IDS_PER_BLOCK: u64 = 16;
+
+pub(super) struct IdFilter {
+    blocks: MmapMut,
+    /// The cache against whose limit the blocks count.
+    cache: PageCache,
+    /// The number of the oldest chapters whose keys are all in the filter.
+    pub(super) chapters: u64,
+}
+
+/// Returns the bits that a key sets. Its leading bits select the block, so these use the others.
+#[inline]
+fn bits_of(key: u64) -> Block {
+    let mixed = (key ^ key << 32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    core::array::from_fn(|word| 1 << (mixed >> (59 - 5 * word) & 31))
+}
+
+impl IdFilter {
+    /// Returns an empty filter for this many ids, or `None` if the cache or the system has no room.
+    pub(super) fn new(ids: u64, cache: &PageCache) -> Option<Self> {
+        let bytes = ids.div_ceil(IDS_PER_BLOCK) as usize * size_of::<Block>();
+        cache.lock().has_room_for_filter(bytes).then_some(())?;
+        let blocks = MmapMut::map_anon(bytes).ok()?;
+        _ = blocks.advise(Advice::HugePage);
+        cache.lock().filter_bytes += bytes;
+        Some(Self {
+            blocks,
+            cache: cache.clone(),
+            chapters: 0,
+        })
+    }
+
+    /// Returns the number of ids from which a larger filter pays off.
+    pub(super) fn capacity(&self) -> u64 {
+        (self.blocks.len() / size_of::<Block>()) as u64 * IDS_PER_BLOCK
+    }
+
+    /// Returns the offset of a key's block. It rises with the key, so a table is added in one sweep.
+    #[inline]
+    fn offset(&self, key: u64) -> usize {
+        let blocks = (self.blocks.len() / size_of::<Block>()) as u128;
+        ((u128::from(key) * blocks) >> u64::BITS) as usize * size_of::<Block>()
+    }
+
+    #[inline]
+    pub(super) fn prefetch(&self, key: u64) {
+        prefetch(&self.blocks[self.offset(key)]);
+    }
+
+    #[inline]
+    pub(super) fn add(&mut self, key: u64) {
+        let offset = self.offset(key);
+        let (block, _) = Block::mut_from_prefix(&mut self.blocks[offset..]).expect("it is aligned");
+        for (word, bit) in block.iter_mut().zip(bits_of(key)) {
+            *word |= bit;
+        }
+    }
+
+    #[inline]
+    pub(super) fn may_have(&self, key: u64) -> bool {
+        let bytes = &self.blocks[self.offset(key)..];
+        let (block, _) = Block::ref_from_prefix(bytes).expect("it is aligned");
+        let words = block.iter().zip(bits_of(key));
+        words.fold(0, |missing, (word, bit)| missing | !word & bit) == 0
+    }
+}
+
+impl Drop for IdFilter {
+    fn drop(&mut self) {
+        self.cache.lock().filter_bytes -= self.blocks.len();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::volumes::table::id_key;
+
+    #[test]
+    fn a_full_filter_has_all_its_keys_and_few_others() {
+        let (cache, key) = (PageCache::of_exactly(500_000), |id| id_key(id, 7));
+        let mut filter = IdFilter::new(100_000, &cache).unwrap();
+        (0..100_000).for_each(|id| filter.add(key(id)));
+        assert!((0..100_000).all(|id| filter.may_have(key(id))));
+        let others = (100_000..900_000).filter(|id| filter.may_have(key(*id)));
+        assert!((700..1_400).contains(&others.count()));
+        assert!(IdFilter::new(100_000, &cache).is_none());
+        drop(filter);
+        assert!(IdFilter::new(100_000, &cache).is_some());
+    }
+}

@@ -1,0 +1,314 @@
+//! The keeper, which does a replica's background work on its volumes.
+//!
+//! | task | what it does |
+//! |---|---|
+//! | [`building`] | makes each volume whose children are complete, or adopts it from elsewhere |
+//! | [`filtering`] | keeps the filter of random ids up to date |
+//! | [`storing`] | uploads volumes on the leader, and learns everywhere which the store has |
+//! | [`disk`] | fetches what the disk should have, evicts what it need not, and scrubs the rest |
+//!
+//! Nothing here is replicated state. A replica learns from the store itself what the store has, so a
+//! new or wrong store can never make it drop a file. It reads through its volumes only as far as
+//! their seals are those of its own history.
+
+mod building;
+mod disk;
+mod files;
+mod filtering;
+mod progress;
+mod storing;
+
+use core::convert::Infallible;
+use core::future::poll_fn;
+use core::task::{Context, Poll, Waker};
+use std::sync::Arc;
+
+use raft::old_history::{Conditions, FileAnswer, FileOrder, Report};
+
+use self::progress::{Part, Progress};
+use crate::chapter::chapter_order::Shape;
+use crate::chapter::chapter_set::ChapterSet;
+use crate::chapter::{Chapter, Name};
+use crate::volumes::cache::PageCache;
+use crate::volumes::head::Head;
+use crate::volumes::id_filter::IdFilter;
+use crate::volumes::making::Shared;
+use crate::volumes::names::{CHILD_BITS, Counts, HEIGHTS, Volume};
+use crate::volumes::port::{self, Port, Task};
+use crate::volumes::reader::Reader;
+
+/// The nanoseconds after which a task repeats a step that has failed.
+const RETRY_NS: u64 = 1_000_000_000;
+
+/// The end of a volume of height 1, as the number of volumes up to there, and its true seal.
+pub(crate) type Seal = (u64, u128);
+
+/// The facts about its ledger that the keeper needs.
+#[derive(Default)]
+struct View {
+    shape: Option<Shape>,
+    row_bits: u32,
+    /// The number of volumes of height 1 whose chapters are attached, and that the horizon passed.
+    attached: u64,
+    horizon: u64,
+    /// The ordinal and the chapters of the next volume to make, if they are mapped.
+    next: Option<(u64, Vec<Chapter>)>,
+    /// The latest seal that the ledger can vouch for among the volumes that were made.
+    seal: Seal,
+}
+
+/// Everything that the tasks share with each other and with their owner.
+#[derive(Default)]
+struct State {
+    conditions: Conditions,
+    view: View,
+    /// It is `None` until it was read from the disk.
+    progress: Option<Progress>,
+    /// The volumes that the progress on the disk counts as built.
+    saved: Counts,
+    /// The volumes that the store has. It is `None` until the store has answered.
+    stored: Option<Counts>,
+    roots: Vec<Arc<Head>>,
+    filter: Option<Shared<IdFilter>>,
+    /// The number of volumes of height 1 that the roots are known to describe truly.
+    trusted: u64,
+    /// The number of times that the disk turned out to have volumes of another history.
+    resets: u64,
+    /// The number under which the cache knows this group's files.
+    owner: u64,
+    suspect: Option<Volume>,
+    lost_file: Option<u64>,
+    files_repaired: u64,
+    /// Changes whenever a task does something that another may be waiting for.
+    version: u64,
+}
+
+impl State {
+    fn progress(&mut self) -> &mut Progress {
+        self.progress.get_or_insert_default()
+    }
+
+    fn built(&self, height: usize) -> u64 {
+        self.progress
+            .as_ref()
+            .map_or(0, |progress| progress.built[height])
+    }
+
+    fn is_trusted(&self, volume: Volume) -> bool {
+        volume.ordinal < self.built(volume.height)
+            && volume.chapters().end <= self.trusted << CHILD_BITS
+    }
+
+    /// Returns whether a snapshot needs a chapter of this volume of height 1. Such chapters are
+    /// looked after with the snapshot.
+    fn is_needed(&self, ordinal: u64) -> bool {
+        self.chapter_file((ordinal + 1) << CHILD_BITS) > self.conditions.needed_chapter
+    }
+
+    /// Returns the number of the file of the tier-0 chapter with this ordinal.
+    fn chapter_file(&self, ordinal: u64) -> u64 {
+        let shape = self.view.shape.unwrap_or(Shape::empty(None));
+        shape.number(Name { tier: 0, ordinal })
+    }
+}
+
+/// The reason why all tasks must begin again.
+enum Restart {
+    /// The replica has taken over volumes that another one has made.
+    Adopted,
+    /// Some volume belongs to another history, or the progress names one that nobody has. An
+    /// interrupted restore to a later time leaves both behind.
+    Foreign,
+}
+
+/// The handle through which the tasks reach their surroundings.
+#[derive(Clone)]
+struct Tasks {
+    port: Port,
+    state: Shared<State>,
+    cache: PageCache,
+}
+
+impl Tasks {
+    /// Waits until `look` returns something.
+    async fn until<T>(&self, mut look: impl FnMut(&mut State) -> Option<T>) -> T {
+        poll_fn(|_| look(&mut self.state.lock()).map_or(Poll::Pending, Poll::Ready)).await
+    }
+
+    fn look<T>(&self, look: impl FnOnce(&mut State) -> T) -> T {
+        look(&mut self.state.lock())
+    }
+
+    fn change(&self, change: impl FnOnce(&mut State)) {
+        let state = &mut self.state.lock();
+        change(state);
+        state.version += 1;
+    }
+
+    async fn pause(&self, nanoseconds: u64) {
+        let end = self.look(|state| state.conditions.now) + nanoseconds;
+        self.until(|state| (state.conditions.now >= end).then_some(()))
+            .await;
+    }
+
+    async fn run(self) -> Infallible {
+        self.read_progress().await;
+        loop {
+            let Err(restart) = self.work().await;
+            if matches!(restart, Restart::Foreign) {
+                self.change(|state| {
+                    (state.progress, state.stored) = (Some(Progress::default()), None);
+                    (state.roots, state.filter, state.trusted) = (Vec::new(), None, 0);
+                    (state.saved, state.resets) = (Counts::default(), state.resets + 1);
+                });
+                self.pause(RETRY_NS).await;
+            }
+        }
+    }
+
+    async fn work(&self) -> Result<Infallible, Restart> {
+        self.read_roots().await?;
+        let mut tasks: Vec<Task<'_, Result<Infallible, Restart>>> = vec![
+            Box::pin(self.build_from_chapters()),
+            Box::pin(self.verify_seals()),
+            Box::pin(self.extend_filter()),
+            Box::pin(self.grow_filter()),
+            Box::pin(self.survey_store()),
+            Box::pin(self.evict()),
+            Box::pin(self.scrub()),
+            Box::pin(self.save_progress()),
+        ];
+        for height in 1..=HEIGHTS {
+            tasks.push(Box::pin(self.merge(height)));
+            tasks.push(Box::pin(self.upload(height)));
+            tasks.extend(Part::ALL.map(|part| Box::pin(self.fill(height, part)) as Task<'_, _>));
+        }
+        port::all(tasks).await.map(|ended| ended[0])
+    }
+}
+
+/// The keeper of one group's volumes.
+pub(crate) struct Keeper {
+    tasks: Tasks,
+    running: Task<'static, Infallible>,
+    /// The number of resets that the reader has followed.
+    resets: u64,
+}
+
+impl Keeper {
+    pub(crate) fn new(reader: &Reader) -> Self {
+        let tasks = Tasks {
+            port: Port::new(port::Queues::default()),
+            state: Shared::new(State::default()),
+            cache: reader.cache.clone(),
+        };
+        Self {
+            running: Box::pin(tasks.clone().run()),
+            tasks,
+            resets: 0,
+        }
+    }
+
+    /// Runs the tasks and the reader's loads as far as they get, and appends their orders.
+    pub(crate) fn advance(
+        &mut self,
+        (chapters, horizon): (&ChapterSet, Seal),
+        reader: &mut Reader,
+        conditions: &Conditions,
+        orders: &mut Vec<(u64, u64, FileOrder)>,
+    ) {
+        let mut seen = None;
+        while let version = Some(self.show((chapters, horizon), reader, conditions))
+            && version != seen
+        {
+            seen = version;
+            _ = (self.running.as_mut()).poll(&mut Context::from_waker(Waker::noop()));
+        }
+        let port = &mut self.tasks.port.lock();
+        (reader.loader.get_mut()).advance(conditions, |file, order| port.order(file, order));
+        orders.append(&mut port.orders);
+    }
+
+    /// Exchanges the news between the ledger and the tasks, and returns the version of their state.
+    fn show(
+        &mut self,
+        (chapters, horizon): (&ChapterSet, Seal),
+        reader: &mut Reader,
+        conditions: &Conditions,
+    ) -> u64 {
+        let state = &mut *self.tasks.state.lock();
+        if core::mem::replace(&mut self.resets, state.resets) != state.resets {
+            *reader = Reader::new(reader.cache.clone(), reader.row_bits);
+        }
+        reader.roots.clone_from(&state.roots);
+        reader.filter.clone_from(&state.filter);
+        (reader.trusted, reader.now) = (state.trusted << CHILD_BITS, conditions.now);
+        reader.began.get_or_insert(conditions.now);
+        state.suspect = state.suspect.or(reader.loader.get_mut().suspect.take());
+        (state.conditions, state.owner) = (*conditions, reader.owner);
+        let attached = (chapters.rows() >> reader.row_bits >> CHILD_BITS) as u64;
+        let (built, newest) = (state.built(1), state.built(1).min(attached));
+        let last = (newest << CHILD_BITS)
+            .checked_sub(1)
+            .and_then(|last| chapters.mapped(last));
+        let seals = [
+            last.map(|last| (newest, last.footer().checksum.get())),
+            (horizon.0 <= built).then_some(horizon),
+        ];
+        let next = Volume::new(1, built)
+            .chapters()
+            .map(|ordinal| chapters.mapped(ordinal).cloned());
+        state.view = View {
+            shape: Some(*chapters.shape()),
+            row_bits: reader.row_bits,
+            attached,
+            horizon: horizon.0,
+            next: next.collect::<Option<_>>().map(|next| (built, next)),
+            seal: seals.into_iter().flatten().max().unwrap_or_default(),
+        };
+        state.version
+    }
+
+    pub(crate) fn answer(&mut self, reader: &mut Reader, token: u64, answer: FileAnswer) {
+        let loader = reader.loader.get_mut();
+        match loader.has_asked(token) {
+            true => loader.answer(token, answer, reader.owner, &mut reader.cache.lock()),
+            false => self.tasks.port.lock().answer(token, answer),
+        }
+    }
+
+    /// Fills in the parts of a report that concern the volumes.
+    pub(crate) fn report(&self, reader: &Reader, report: &mut Report) {
+        let state = &*self.tasks.state.lock();
+        let (progress, view) = (state.progress.unwrap_or_default(), &state.view);
+        let rows = |volumes: u64| volumes << CHILD_BITS << reader.row_bits;
+        let (stored, kept) = (
+            state.stored.map_or(0, |all| all[1]),
+            progress.kept(Part::Rows, 1),
+        );
+        report.rows_indexed = rows(state.trusted);
+        report.rows_stored = rows(stored);
+        report.chapters_stored = state.chapter_file(stored << CHILD_BITS);
+        let unfetched = progress.adopted.saturating_sub(kept.end);
+        report.rows_elsewhere = rows((kept.start + unfetched).min(view.horizon));
+        report.disk_bytes = progress.disk_bytes;
+        report.random_ids = state.listed_ids();
+        (report.files_repaired, report.lost_file) = (state.files_repaired, state.lost_file);
+        report.is_late = view.attached > progress.built[1] + 4;
+        let is_unbuilt = progress.built[1] < view.horizon.min(view.attached) && view.next.is_none();
+        let is_unfetched = kept.end.max(stored) < progress.adopted && !state.is_needed(kept.end);
+        report.lacks_rows &= is_unbuilt || is_unfetched;
+        let is_filled = |(height, part)| {
+            let next = Volume::new(height, progress.kept(part, height).end);
+            !state.is_trusted(next) || state.is_held(next, part)
+        };
+        report.is_complete = state.trusted >= view.horizon.min(view.attached)
+            && state.progress.is_some()
+            && Part::with_heights().all(is_filled);
+        let (loader, cache) = (reader.loader.borrow(), reader.cache.lock());
+        report.cache_bytes = (cache.bytes + cache.filter_bytes) as u64;
+        report.cache_bytes_max = cache.bytes_max as u64;
+        (report.cache_hits, report.disk_reads) = (reader.hits.get(), loader.disk_reads);
+        (report.remote_reads, report.remote_bytes) = (loader.remote_reads, loader.remote_bytes);
+    }
+}

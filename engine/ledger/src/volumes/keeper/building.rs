@@ -1,0 +1,422 @@
+//! Makes volumes from their children, adopts those that others have made, and verifies their seals.
+//!
+//! A head is written after its tables, so a volume whose head exists is complete.
+
+use core::convert::Infallible;
+use std::sync::Arc;
+
+use raft::old_history::{FileOrder, PEER_READ_BYTES, Source};
+
+use super::files::Lack;
+use super::{Restart, State, Tasks};
+use crate::chapter::{Chapter, Name};
+use crate::volumes::head::{Head, Summary};
+use crate::volumes::making::{FirstVolume, Piece, Shared, Steps};
+use crate::volumes::names::{self, CHILD_BITS, CHILDREN, HEIGHTS, Table, Volume};
+use crate::volumes::pages::{Check, PAGE_BYTES};
+use crate::volumes::port::{self, Task};
+use crate::volumes::table::{self, Layout, SLOTS};
+
+impl State {
+    /// Adds a volume that was made to the roots, in place of its children.
+    fn add_root(&mut self, head: Arc<Head>) {
+        let chapters = head.volume.chapters();
+        self.progress().built[head.volume.height] += 1;
+        self.roots
+            .retain(|root| !chapters.contains(&root.volume.chapters().start));
+        let before = |root: &Arc<Head>| root.volume.chapters().start < chapters.start;
+        self.roots.insert(self.roots.partition_point(before), head);
+    }
+}
+
+/// Returns whether each of these volumes follows the one before it in the same history.
+fn are_consecutive<'a>(summaries: impl Iterator<Item = &'a Summary>) -> bool {
+    summaries.is_sorted_by(|one, next| next.previous == one.seal)
+}
+
+impl Tasks {
+    /// Reads the heads of all volumes that have no parent.
+    pub(super) async fn read_roots(&self) -> Result<(), Restart> {
+        let mut roots = Vec::new();
+        for volume in names::roots(&self.look(|state| state.progress().built)) {
+            roots.push(loop {
+                match self.head_or_rebuild(volume, None).await {
+                    Ok(head) => break head,
+                    Err(Lack::Lost(_)) => return Err(Restart::Foreign),
+                    Err(lack) => self.recover(lack).await,
+                }
+            });
+        }
+        if !are_consecutive(roots.iter().map(|root| &root.summary)) {
+            return Err(Restart::Foreign);
+        }
+        self.change(|state| state.roots = roots);
+        Ok(())
+    }
+
+    /// Extends the trust in the roots as far as the ledger can vouch for a seal.
+    pub(super) async fn verify_seals(&self) -> Result<Infallible, Restart> {
+        loop {
+            let is_new =
+                |state: &mut State| Some(state.view.seal).filter(|seal| seal.0 > state.trusted);
+            let (volumes, seal) = self.until(is_new).await;
+            // A root has the seal of its last descendant, whose head may be only in the store.
+            let ends_there =
+                |root: &&Arc<Head>| root.volume.chapters().end == volumes << CHILD_BITS;
+            let head = match self.look(|state| state.roots.iter().find(ends_there).cloned()) {
+                Some(root) => Ok(root),
+                None => self.own_head(Volume::new(1, volumes - 1)).await,
+            };
+            match head {
+                Ok(head) if head.summary.seal == seal => {
+                    self.change(|state| state.trusted = volumes)
+                }
+                Ok(_) | Err(Lack::Lost(_)) => return Err(Restart::Foreign),
+                Err(lack) => self.recover(lack).await,
+            }
+        }
+    }
+
+    pub(super) async fn build_from_chapters(&self) -> Result<Infallible, Restart> {
+        let mut has_looked = false;
+        loop {
+            let next =
+                |state: &mut State| (state.built(1) < state.view.attached).then(|| state.built(1));
+            let volume = Volume::new(1, self.until(next).await);
+            let is_mapped = |state: &mut State| {
+                state.view.next.as_ref().map(|next| next.0) == Some(volume.ordinal)
+            };
+            // A replica that has its chapters makes its volumes itself, and depends on nobody.
+            let is_old =
+                self.look(|state| volume.ordinal < state.view.horizon && !is_mapped(state));
+            let is_first = !core::mem::replace(&mut has_looked, true) && volume.ordinal == 0;
+            if is_old && (is_first || !self.has_chapters(volume).await) && self.adopt().await {
+                return Err(Restart::Adopted);
+            }
+            let last = self.look(|state| state.roots.last().map(|root| root.summary));
+            match self.make_first(volume, last).await {
+                Ok(Some(head)) => self.change(|state| state.add_root(head)),
+                Ok(None) => return Err(Restart::Foreign),
+                Err(lack) => self.recover(lack).await,
+            }
+        }
+    }
+
+    async fn has_chapters(&self, volume: Volume) -> bool {
+        for ordinal in volume.chapters() {
+            let file = self.look(|state| state.chapter_file(ordinal));
+            if self.read(Source::Disk, file, (0, 1)).await.is_err() {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Counts the volumes below the horizon that any source has as built. Returns false if there
+    /// are no new ones.
+    async fn adopt(&self) -> bool {
+        let (known, horizon) = self.look(|state| (state.progress().built, state.view.horizon));
+        let (mut built, mut sources) = (known, self.sources());
+        if self.look(|state| state.resets > 0) {
+            sources.retain(|source| *source != Source::Disk);
+        }
+        for height in (1..=HEIGHTS).rev() {
+            built[height] = built[height].max(built[height + 1] << CHILD_BITS);
+            for &source in &sources {
+                while let volume = Volume::new(height, built[height])
+                    && volume.chapters().end <= horizon << CHILD_BITS
+                    && self.head_from(source, volume, None).await.is_ok()
+                {
+                    built[height] += 1;
+                }
+            }
+        }
+        if built != known {
+            self.change(|state| {
+                (state.progress().built, state.progress().adopted) = (built, built[1])
+            });
+        }
+        built != known
+    }
+
+    /// Returns a tier-0 chapter from the first source that has it.
+    async fn load_chapter(&self, ordinal: u64) -> Result<Chapter, Lack> {
+        let file = self.look(|state| state.chapter_file(ordinal));
+        let mut lack = Lack::Lost(file);
+        for source in self.sources() {
+            match self.load_from(source, file, None).await {
+                Ok(pieces) => match Chapter::open(Arc::new(pieces.concat())) {
+                    Ok(one)
+                        if one.name() == (Name { tier: 0, ordinal }) && one.has_its_content() =>
+                    {
+                        return Ok(one);
+                    }
+                    _ => {}
+                },
+                Err(other) => lack = lack.or(other),
+            }
+        }
+        Err(lack)
+    }
+
+    /// Makes a volume of height 1. Returns `None` if its chapters do not follow `previous`.
+    async fn make_first(
+        &self,
+        volume: Volume,
+        previous: Option<Summary>,
+    ) -> Result<Option<Arc<Head>>, Lack> {
+        let mapped = self.look(|state| state.view.next.take_if(|next| next.0 == volume.ordinal));
+        if let Some((_, chapters)) = mapped {
+            match self.write_first(volume, previous, chapters).await {
+                // A mapped chapter is damaged, and another source may have a better copy.
+                Err(Lack::Lost(_)) => {}
+                made => return made,
+            }
+        }
+        let loads = volume
+            .chapters()
+            .map(|ordinal| Box::pin(self.load_chapter(ordinal)) as Task<'_, _>);
+        let loads = port::all(loads.collect());
+        self.write_first(volume, previous, loads.await?).await
+    }
+
+    async fn write_first(
+        &self,
+        volume: Volume,
+        previous: Option<Summary>,
+        chapters: Vec<Chapter>,
+    ) -> Result<Option<Arc<Head>>, Lack> {
+        let file = |ordinal| self.look(|state| state.chapter_file(ordinal));
+        let first = volume.chapters().start;
+        let chapters = Vec::from_iter((first..).map(file).zip(chapters));
+        // In older histories, an index chapter may stand between two volumes in the chain.
+        let mut before = previous.map(|previous| (file(first - 1), previous.seal));
+        for (file, chapter) in &chapters {
+            let before = before.replace((*file, chapter.footer().checksum));
+            if before
+                .is_some_and(|(last, seal)| last + 1 == *file && chapter.footer().previous != seal)
+            {
+                return Ok(None);
+            }
+        }
+        let making = Shared::new(FirstVolume::new(volume.ordinal, chapters, previous));
+        let mut writes: Vec<Task<'_, _>> = Vec::new();
+        for table in [Table::Fields, Table::Ids] {
+            let making = making.clone();
+            let work =
+                Steps(move |budget, to: &mut Vec<u8>| making.lock().write(table, budget, to));
+            writes.push(Box::pin(self.port.ask(
+                volume.piece_file(table, 0),
+                FileOrder::Write(Box::new(work)),
+            )));
+        }
+        let of_head = making.clone();
+        let work = Steps(move |_, to: &mut Vec<u8>| {
+            to.append(&mut of_head.lock().head());
+            true
+        });
+        writes.push(Box::pin(
+            self.port
+                .ask(volume.head_file(), FileOrder::Write(Box::new(work))),
+        ));
+        port::all(writes).await.map_err(|_| Lack::Failed)?;
+        let making = &mut *making.lock();
+        let head = Head::parse(volume, &making.head());
+        let head = head.ok_or(making.damaged.map_or(Lack::Failed, Lack::Lost))?;
+        if head.summary.layout(Table::Ids).entries > 0 {
+            self.cache_piece(volume.piece_file(Table::Ids, 0), &mut making.pieces[0]);
+        }
+        Ok(Some(Arc::new(head)))
+    }
+
+    fn cache_piece(&self, file: u64, piece: &mut Piece) {
+        if !piece.pages.is_empty() {
+            let owner = self.look(|state| state.owner);
+            self.cache
+                .lock()
+                .put((owner, file), 0, piece.pages.drain(..));
+        }
+    }
+
+    /// Makes the volumes whose children have this height.
+    pub(super) async fn merge(&self, height: usize) -> Result<Infallible, Restart> {
+        loop {
+            let next = |state: &mut State| {
+                let volume = Volume::new(height + 1, state.built(height + 1));
+                state
+                    .is_trusted(volume.child(CHILDREN - 1))
+                    .then_some(volume)
+            };
+            let volume = self.until(next).await;
+            let is_child = |root: &&Arc<Head>| root.volume.height == height;
+            let children = self.look(|state| {
+                let children = state.roots.iter().filter(is_child).take(CHILDREN);
+                Vec::from_iter(children.map(|child| child.summary))
+            });
+            match self.make_upper(volume, children.clone()).await {
+                Ok(head) => {
+                    self.change(|state| state.add_root(head));
+                    self.forget_ids(volume, &children).await;
+                }
+                Err(lack) => self.recover(lack).await,
+            }
+        }
+    }
+
+    /// Frees the cached ids of a volume's children, which only ids that exist lead to from now on.
+    async fn forget_ids(&self, volume: Volume, children: &[Summary]) {
+        for (at, child) in children.iter().enumerate() {
+            for piece in 0..child.layout(Table::Ids).pieces() {
+                let (owner, file) = (
+                    self.look(|state| state.owner),
+                    volume.child(at).piece_file(Table::Ids, piece),
+                );
+                self.cache.lock().forget((owner, file));
+                if piece % 8 == 7 {
+                    // Freeing many pages takes time, and waiting for the disk ends this turn.
+                    _ = self.read(Source::Disk, file, (0, 1)).await;
+                }
+            }
+        }
+    }
+
+    async fn make_upper(&self, volume: Volume, children: Vec<Summary>) -> Result<Arc<Head>, Lack> {
+        let mut summary = children[CHILDREN - 1];
+        summary.previous = children[0].previous;
+        for child in &children {
+            summary.band = summary.band.joined(child.band);
+            summary.listed = summary.listed.joined(child.listed);
+            summary.has_common_values &= child.has_common_values;
+        }
+        let merges = [Table::Ids, Table::Fields];
+        let merges =
+            merges.map(|table| Box::pin(self.merge_table(volume, &children, table)) as Task<'_, _>);
+        summary
+            .tables
+            .copy_from_slice(&port::all(merges.into()).await?);
+        let head = Head {
+            volume,
+            summary,
+            children,
+            chapters: Vec::new(),
+            checksums: Vec::new(),
+        };
+        self.write(volume.head_file(), vec![head.encode()]).await?;
+        Ok(Arc::new(head))
+    }
+
+    /// Writes the pieces of one table, each about as large as that of a volume of height 1.
+    async fn merge_table(
+        &self,
+        volume: Volume,
+        children: &[Summary],
+        table: Table,
+    ) -> Result<Layout, Lack> {
+        let entries: u64 = children
+            .iter()
+            .map(|child| child.layout(table).entries.get())
+            .sum();
+        if entries == 0 {
+            return Ok(Layout::default());
+        }
+        let pieces = entries.div_ceil(1 << CHILD_BITS << self.look(|state| state.view.row_bits));
+        let piece_bits = pieces
+            .next_power_of_two()
+            .ilog2()
+            .min(volume.piece_bits_max());
+        let (mut layout, seal) = (
+            Layout::new(piece_bits, 0),
+            children[CHILDREN - 1].seal.get(),
+        );
+        for number in 0..layout.pieces() {
+            let keys = table::keys_of(piece_bits, number);
+            let reads = children.iter().enumerate().map(|(at, child)| {
+                Box::pin(self.read_keys((volume.child(at), child), table, keys)) as Task<'_, _>
+            });
+            let reads = port::all(reads.collect());
+            let read: Vec<Vec<Vec<u8>>> = reads.await?;
+            let mut read = read.into_iter().enumerate();
+            let piece = Shared::new(Piece::after(layout));
+            let written = piece.clone();
+            let work = Steps(move |budget, to: &mut Vec<u8>| match read.next() {
+                Some((child, runs)) => {
+                    runs.iter()
+                        .for_each(|pages| written.lock().add(pages, child, number));
+                    false
+                }
+                None => written
+                    .lock()
+                    .write((volume, seal), (table, number), budget, to),
+            });
+            let file = volume.piece_file(table, number);
+            let write = self.port.ask(file, FileOrder::Write(Box::new(work)));
+            write.await.map_err(|_| Lack::Failed)?;
+            let piece = &mut *piece.lock();
+            self.cache_piece(file, piece);
+            layout = piece.layout;
+        }
+        Ok(layout)
+    }
+
+    /// Returns runs of pages that contain all of a table's entries within `keys`.
+    async fn read_keys(
+        &self,
+        (volume, summary): (Volume, &Summary),
+        table: Table,
+        keys: (u64, u64),
+    ) -> Result<Vec<Vec<u8>>, Lack> {
+        const RUN: usize = PEER_READ_BYTES / PAGE_BYTES;
+        let (layout, check) = (summary.layout(table), Check::Table(summary.seal.get()));
+        let ((mut piece, slot), mut runs) = (layout.place(keys.0), Vec::new());
+        let mut page = (slot / SLOTS / RUN * RUN) as u64;
+        while layout.entries > 0 && piece <= layout.place(keys.1).0 {
+            let pages = self
+                .load_pages(volume.piece_file(table, piece), &check, page)
+                .await?;
+            page += (pages.len() / PAGE_BYTES) as u64;
+            let last = &pages[pages.len() - PAGE_BYTES..];
+            if page >= table::page_count(last) || table::last_key(last) >= keys.1 {
+                (piece, page) = (piece + 1, 0);
+            }
+            runs.push(pages);
+        }
+        Ok(runs)
+    }
+
+    /// Makes the files of a volume again, after no source had an intact copy of one of them.
+    pub(super) async fn rebuild(&self, volume: Volume) -> Result<Arc<Head>, Lack> {
+        if volume.height == 1 {
+            let previous = match volume.ordinal.checked_sub(1) {
+                Some(ordinal) => Some(self.head(Volume::new(1, ordinal), None).await?.summary),
+                None => None,
+            };
+            let made = self.make_first(volume, previous).await?;
+            return made.ok_or(Lack::Lost(volume.head_file()));
+        }
+        let mut children = Vec::new();
+        for child in 0..CHILDREN {
+            children.push(self.head(volume.child(child), None).await?.summary);
+        }
+        match are_consecutive(children.iter()) {
+            true => self.make_upper(volume, children).await,
+            false => Err(Lack::Lost(volume.head_file())),
+        }
+    }
+
+    /// Returns a volume's head, and makes the volume again if no source has it.
+    pub(super) async fn head_or_rebuild(
+        &self,
+        volume: Volume,
+        seal: Option<u128>,
+    ) -> Result<Arc<Head>, Lack> {
+        match self.head(volume, seal).await {
+            Err(Lack::Lost(file)) => {
+                let head = Box::pin(self.rebuild(volume)).await?;
+                self.change(|state| state.files_repaired += 1);
+                let is_it = seal.is_none_or(|seal| head.summary.seal == seal);
+                is_it.then_some(head).ok_or(Lack::Lost(file))
+            }
+            found => found,
+        }
+    }
+}

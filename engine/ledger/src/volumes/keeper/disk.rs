@@ -1,0 +1,293 @@
+//! Decides which volumes are on the disk: it fetches, evicts and scrubs their files.
+//!
+//! - For each height and part, the disk has one range of consecutive volumes.
+//! - Without a limit on the disk, that range is everything, also on a replica that joined late.
+//! - A file leaves only when the store has it and no snapshot needs it. The ids of a root stay, so
+//!   that new payments never wait for the store. That holds after a crash too, because files stay
+//!   until the saved progress names the volume that takes their place.
+
+use core::convert::Infallible;
+use std::sync::Arc;
+
+use raft::old_history::{FileOrder, INDEX_FILES, Source};
+
+use super::files::{FILES_AT_ONCE, Lack, bytes_of, files_of};
+use super::progress::Part;
+use super::{Restart, State, Tasks};
+use crate::records::mutants::{Mutant, is_planted};
+use crate::volumes::head::Head;
+use crate::volumes::names::{CHILD_BITS, HEIGHTS, Table, Volume};
+use crate::volumes::pages::{Check, PAGE_BYTES};
+use crate::volumes::port::{self, Task};
+
+const SECOND_NS: u64 = 1_000_000_000;
+
+/// The thoroughness with which a file on the disk is checked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Depth {
+    /// One page proves that the file is the right one.
+    Identity,
+    Content,
+}
+
+impl State {
+    /// Returns the number of volumes of this height of which a part need not be on the disk.
+    fn removable(&self, height: usize, part: Part) -> u64 {
+        let stored = match is_planted(Mutant::EvictsUnstored) {
+            true => self.progress.unwrap_or_default().built,
+            false => self.stored.unwrap_or_default(),
+        };
+        part.superseded(&stored, height)
+    }
+
+    /// Returns whether a snapshot needs a file of this part.
+    pub(super) fn is_held(&self, volume: Volume, part: Part) -> bool {
+        (volume.height, part) == (1, Part::Rows) && self.is_needed(volume.ordinal)
+    }
+
+    const fn is_bounded(&self) -> bool {
+        self.conditions.has_store && self.conditions.disk_bytes_max.is_some()
+    }
+
+    /// Returns the next volume of which the disk is not known to have this part.
+    fn unfilled(&mut self, height: usize, part: Part) -> Option<Volume> {
+        let volume = Volume::new(height, self.progress().kept(part, height).end);
+        let may_skip = self.is_bounded() && self.stored.is_none();
+        let is_adopted =
+            volume.chapters().start < self.progress.unwrap_or_default().adopted << CHILD_BITS;
+        let waits =
+            !self.is_trusted(volume) || may_skip && is_adopted || self.is_held(volume, part);
+        (!waits).then_some(volume)
+    }
+
+    /// Returns the oldest part that should leave the disk now.
+    fn surplus(&mut self) -> Option<(Volume, Part)> {
+        let progress = *self.progress();
+        let most = self
+            .conditions
+            .disk_bytes_max
+            .filter(|_| self.is_bounded())?;
+        (progress.disk_bytes > most && !is_planted(Mutant::NeverEvicts)).then_some(())?;
+        let firsts = Part::with_heights().filter_map(|(height, part)| {
+            let kept = progress.kept(part, height);
+            let volume = Volume::new(height, kept.start);
+            let end = (self.removable(height, part)).min(part.superseded(&self.saved, height));
+            let may_go = kept.start < kept.end.min(end);
+            (may_go && !self.is_held(volume, part)).then_some((volume, part))
+        });
+        firsts.min_by_key(|(volume, _)| volume.chapters().end)
+    }
+
+    fn has(&mut self, volume: Volume, part: Part) -> bool {
+        self.progress()
+            .kept(part, volume.height)
+            .contains(&volume.ordinal)
+    }
+
+    /// Moves the scrub to the next volume of which the disk has a part, and returns that volume.
+    fn next_scrubbed(&mut self) -> Option<Volume> {
+        let progress = self.progress();
+        let [mut height, mut ordinal] = progress.scrub;
+        for _ in 0..=HEIGHTS {
+            let at = height as usize % HEIGHTS + 1;
+            let kept = Part::ALL.map(|part| progress.kept(part, at)).into_iter();
+            if let Some(next) = kept
+                .filter_map(|kept| (kept.start.max(ordinal)..kept.end).next())
+                .min()
+            {
+                progress.scrub = [at as u64 - 1, next + 1];
+                return Some(Volume::new(at, next));
+            }
+            (height, ordinal) = (at as u64, 0);
+        }
+        None
+    }
+}
+
+impl Tasks {
+    pub(super) async fn fill(&self, height: usize, part: Part) -> Result<Infallible, Restart> {
+        loop {
+            let volume = self.until(|state| state.unfilled(height, part)).await;
+            if let Err(lack) = self.fill_volume(volume, part).await {
+                self.recover(lack).await;
+            }
+        }
+    }
+
+    async fn fill_volume(&self, volume: Volume, part: Part) -> Result<(), Lack> {
+        let (height, at) = (volume.height, part as usize);
+        let skipped = self.look(|state| state.is_bounded().then(|| state.removable(height, part)));
+        if let Some(skipped) = skipped.filter(|skipped| *skipped > volume.ordinal)
+            && self.is_absent(volume, part).await
+        {
+            return self.skip(volume, part, skipped).await;
+        }
+        let head = self.own_head(volume).await?;
+        self.complete(&head, part, Depth::Identity).await?;
+        self.change(|state| {
+            state.progress().filled[at][height] += 1;
+            state.progress().disk_bytes += bytes_of(&head, part);
+        });
+        Ok(())
+    }
+
+    async fn is_absent(&self, volume: Volume, part: Part) -> bool {
+        let file = [volume.piece_file(Table::Fields, 0), volume.head_file()][part as usize];
+        (self.read(Source::Disk, file, (0, 1)).await).is_err_and(Lack::is_final)
+    }
+
+    /// Counts a part of the volumes from `volume` up to `end` as evicted, because the store has them
+    /// and the disk has not. They were adopted, or evicted after the progress was last saved.
+    async fn skip(&self, volume: Volume, part: Part, mut end: u64) -> Result<(), Lack> {
+        let (height, at) = (volume.height, part as usize);
+        while let Some(ordinal) = self.look(|state| state.progress().kept(part, height).next()) {
+            self.evict_part(Volume::new(height, ordinal), part).await?;
+        }
+        self.remove(&self.own_head(volume).await?, part).await;
+        // The newest of them may be on the disk after all, and must be counted to leave it later.
+        while let last = Volume::new(height, end - 1)
+            && last != volume
+            && (self.look(|state| state.is_held(last, part)) || !self.is_absent(last, part).await)
+        {
+            end -= 1;
+        }
+        self.change(|state| {
+            let progress = state.progress();
+            (progress.evicted[at][height], progress.filled[at][height]) = (end, end);
+        });
+        Ok(())
+    }
+
+    /// Fetches the files of a part that the disk lacks, and returns their number.
+    async fn complete(&self, head: &Arc<Head>, part: Part, depth: Depth) -> Result<u64, Lack> {
+        let (volume, mut fetched) = (head.volume, 0);
+        let mut files = files_of(head, part).peekable();
+        while files.peek().is_some() {
+            let mut fetches: Vec<Task<'_, _>> = Vec::new();
+            for (file, check) in files.by_ref().take(FILES_AT_ONCE) {
+                fetches.push(Box::pin(self.fetch(volume, (file, check), depth)));
+            }
+            fetched += port::all(fetches).await?.into_iter().sum::<u64>();
+        }
+        let seal = Some(head.summary.seal.get());
+        if part == Part::Ids && self.head_from(Source::Disk, volume, seal).await.is_err() {
+            fetched += 1;
+            self.write(volume.head_file(), vec![head.encode()]).await?;
+        }
+        Ok(fetched)
+    }
+
+    /// Fetches a file unless the disk has it, and returns the number of files that were replaced.
+    async fn fetch(
+        &self,
+        volume: Volume,
+        (file, check): (u64, Check),
+        depth: Depth,
+    ) -> Result<u64, Lack> {
+        if self.is_intact(file, &check, depth).await {
+            return Ok(0);
+        }
+        match self.load(file, &check).await {
+            Ok(pieces) => self.write(file, pieces).await?,
+            Err(Lack::Lost(_)) if file >= INDEX_FILES => _ = Box::pin(self.rebuild(volume)).await?,
+            Err(lack) => return Err(lack),
+        }
+        Ok(1)
+    }
+
+    async fn is_intact(&self, file: u64, check: &Check, depth: Depth) -> bool {
+        if depth == Depth::Content {
+            return self
+                .load_from(Source::Disk, file, Some(check))
+                .await
+                .is_ok();
+        }
+        // A chapter's last page has its footer, and every page of a table has its volume's seal.
+        let page = check.pages(&[]).saturating_sub(1);
+        let read = self
+            .read(Source::Disk, file, (page * PAGE_BYTES as u64, PAGE_BYTES))
+            .await;
+        read.is_ok_and(|bytes| check.passes(file, page, &bytes))
+    }
+
+    pub(super) async fn evict(&self) -> Result<Infallible, Restart> {
+        loop {
+            let (volume, part) = self.until(State::surplus).await;
+            if let Err(lack) = self.evict_part(volume, part).await {
+                self.recover(lack).await;
+            }
+        }
+    }
+
+    async fn evict_part(&self, volume: Volume, part: Part) -> Result<(), Lack> {
+        let head = self.own_head(volume).await?;
+        self.remove(&head, part).await;
+        self.change(|state| {
+            let progress = state.progress();
+            // Another task may have evicted the same part meanwhile.
+            if progress.kept(part, volume.height).start == volume.ordinal {
+                progress.evicted[part as usize][volume.height] += 1;
+                progress.disk_bytes = progress.disk_bytes.saturating_sub(bytes_of(&head, part));
+            }
+        });
+        Ok(())
+    }
+
+    async fn remove(&self, head: &Arc<Head>, part: Part) {
+        for (file, _) in files_of(head, part) {
+            _ = self.port.ask(file, FileOrder::Remove).await;
+        }
+        if part == Part::Ids {
+            _ = self
+                .port
+                .ask(head.volume.head_file(), FileOrder::Remove)
+                .await;
+        }
+    }
+
+    /// Verifies the volumes on the disk in turn, and first any in which a reader has found damage.
+    pub(super) async fn scrub(&self) -> Result<Infallible, Restart> {
+        let mut due = 0;
+        loop {
+            let next = |state: &mut State| {
+                let suspect = state.suspect.take();
+                let is_built = |one: &Volume| one.ordinal < state.built(one.height);
+                let suspect = suspect
+                    .filter(is_built)
+                    .filter(|one| Part::ALL.iter().any(|part| state.has(*one, *part)));
+                let is_due =
+                    state.conditions.scrub_bytes_per_second > 0 && state.conditions.now >= due;
+                suspect.or_else(|| is_due.then(|| state.next_scrubbed())?)
+            };
+            let volume = self.until(next).await;
+            match self.scrub_volume(volume).await {
+                Ok(bytes) => {
+                    let conditions = self.look(|state| state.conditions);
+                    let seconds = bytes.div_ceil(conditions.scrub_bytes_per_second.max(1));
+                    due = conditions
+                        .now
+                        .saturating_add(seconds.saturating_mul(SECOND_NS));
+                    self.pause(SECOND_NS).await;
+                }
+                Err(lack) => self.recover(lack).await,
+            }
+        }
+    }
+
+    /// Returns the number of bytes that were read.
+    async fn scrub_volume(&self, volume: Volume) -> Result<u64, Lack> {
+        let (head, mut bytes) = (self.own_head(volume).await?, 0);
+        for part in Part::ALL {
+            if self.look(|state| state.has(volume, part)) {
+                let repaired = self.complete(&head, part, Depth::Content).await?;
+                bytes += bytes_of(&head, part);
+                match self.look(|state| state.has(volume, part)) {
+                    true => self.change(|state| state.files_repaired += repaired),
+                    // The part was evicted meanwhile, so the files that came back must go again.
+                    false => self.remove(&head, part).await,
+                }
+            }
+        }
+        Ok(bytes)
+    }
+}

@@ -1,0 +1,226 @@
+//! Reads the files of volumes for the keeper's tasks, from whichever source has an intact copy.
+
+use std::sync::Arc;
+
+use raft::old_history::{FileError, FileOrder, PEER_READ_BYTES, Source};
+
+use super::progress::Part;
+use super::{RETRY_NS, Tasks};
+use crate::volumes::head::Head;
+use crate::volumes::loader;
+use crate::volumes::making;
+use crate::volumes::names::{CHILD_BITS, CHILDREN, Table, Volume};
+use crate::volumes::pages::{Check, PAGE_BYTES};
+
+/// The number of a volume's files that are fetched or uploaded concurrently.
+pub(super) const FILES_AT_ONCE: usize = 10;
+
+/// The reason why a step could not be done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lack {
+    /// The sources that were asked have no intact copy of this file.
+    Lost(u64),
+    /// A source did not answer, or a file could not be written.
+    Failed,
+}
+
+impl Lack {
+    pub(super) const fn is_final(self) -> bool {
+        matches!(self, Self::Lost(_))
+    }
+
+    /// Returns the reason why neither of two sources provided a file.
+    pub(super) const fn or(self, other: Self) -> Self {
+        if self.is_final() { other } else { self }
+    }
+}
+
+/// Returns the files of one part of a volume, except for its head.
+pub(super) fn files_of(
+    head: &Arc<Head>,
+    part: Part,
+) -> impl Iterator<Item = (u64, Check)> + Send + use<> {
+    let (table, chapters) = match part {
+        Part::Rows => (Table::Fields, head.chapters.len()),
+        Part::Ids => (Table::Ids, 0),
+    };
+    let (volume, layout, seal) = (head.volume, head.summary.layout(table), head.summary.seal);
+    let pieces = 0..if layout.bytes == 0 {
+        0
+    } else {
+        layout.pieces()
+    };
+    let pieces =
+        pieces.map(move |piece| (volume.piece_file(table, piece), Check::Table(seal.get())));
+    let head = Arc::clone(head);
+    let chapter = move |child: usize| {
+        let file = head.chapters[child].file.get();
+        (file, Check::Chapter(Arc::clone(&head), child))
+    };
+    (0..chapters).map(chapter).chain(pieces)
+}
+
+/// Returns the size of one part of a volume.
+pub(super) fn bytes_of(head: &Head, part: Part) -> u64 {
+    let table = |table| head.summary.layout(table).bytes.get();
+    match part {
+        Part::Rows => {
+            head.chapters.iter().map(|one| one.bytes.get()).sum::<u64>() + table(Table::Fields)
+        }
+        Part::Ids => head.bytes() as u64 + table(Table::Ids),
+    }
+}
+
+impl Tasks {
+    /// Returns the sources in the order in which they are asked. A disk that had volumes of another
+    /// history comes last.
+    pub(super) fn sources(&self) -> Vec<Source> {
+        self.look(|state| {
+            let mut sources = Vec::from_iter(loader::sources(&state.conditions));
+            sources.rotate_left(usize::from(state.resets > 0));
+            sources
+        })
+    }
+
+    pub(super) async fn read(
+        &self,
+        source: Source,
+        file: u64,
+        (offset, bytes): (u64, usize),
+    ) -> Result<Vec<u8>, Lack> {
+        let read = FileOrder::Read {
+            source,
+            offset,
+            bytes,
+        };
+        self.port
+            .ask(file, read)
+            .await
+            .map_err(|error| match error {
+                FileError::Missing => Lack::Lost(file),
+                _ => Lack::Failed,
+            })
+    }
+
+    pub(super) async fn write(&self, file: u64, pieces: Vec<Vec<u8>>) -> Result<(), Lack> {
+        let written = self
+            .port
+            .ask(file, FileOrder::Write(making::copy(pieces)))
+            .await;
+        written.map(drop).map_err(|_| Lack::Failed)
+    }
+
+    /// Returns a whole file from one source, in pieces. With a check, they are verified.
+    pub(super) async fn load_from(
+        &self,
+        source: Source,
+        file: u64,
+        check: Option<&Check>,
+    ) -> Result<Vec<Vec<u8>>, Lack> {
+        let size = PEER_READ_BYTES
+            * if matches!(source, Source::Peer(_)) {
+                1
+            } else {
+                4
+            };
+        let (mut pieces, mut page) = (Vec::new(), 0);
+        loop {
+            let piece = self
+                .read(source, file, (page * PAGE_BYTES as u64, size))
+                .await?;
+            if check.is_some_and(|check| !check.passes(file, page, &piece)) {
+                return Err(Lack::Lost(file));
+            }
+            page += piece.len().div_ceil(PAGE_BYTES) as u64;
+            let is_last = check.map_or(piece.len() < size, |check| page >= check.pages(&piece));
+            pieces.push(piece);
+            if is_last {
+                return Ok(pieces);
+            }
+        }
+    }
+
+    /// Returns a whole verified file from the first source that has it.
+    pub(super) async fn load(&self, file: u64, check: &Check) -> Result<Vec<Vec<u8>>, Lack> {
+        let mut lack = Lack::Lost(file);
+        for source in self.sources() {
+            match self.load_from(source, file, Some(check)).await {
+                Ok(pieces) => return Ok(pieces),
+                Err(other) => lack = lack.or(other),
+            }
+        }
+        Err(lack)
+    }
+
+    /// Returns verified pages from the first source that has them, starting with the page `first`.
+    pub(super) async fn load_pages(
+        &self,
+        file: u64,
+        check: &Check,
+        first: u64,
+    ) -> Result<Vec<u8>, Lack> {
+        let mut lack = Lack::Lost(file);
+        for source in self.sources() {
+            match self
+                .read(source, file, (first * PAGE_BYTES as u64, PEER_READ_BYTES))
+                .await
+            {
+                Ok(pages) if check.passes(file, first, &pages) => return Ok(pages),
+                Ok(_) => {}
+                Err(other) => lack = lack.or(other),
+            }
+        }
+        Err(lack)
+    }
+
+    /// Returns a volume's head from one source. With a seal, it must be that volume's.
+    pub(super) async fn head_from(
+        &self,
+        source: Source,
+        volume: Volume,
+        seal: Option<u128>,
+    ) -> Result<Arc<Head>, Lack> {
+        let bytes = self
+            .read(source, volume.head_file(), (0, PEER_READ_BYTES))
+            .await?;
+        let head = Head::parse(volume, &bytes);
+        let head = head.filter(|head| seal.is_none_or(|seal| head.summary.seal == seal));
+        head.map(Arc::new).ok_or(Lack::Lost(volume.head_file()))
+    }
+
+    /// Returns a volume's head from the first source that has it.
+    pub(super) async fn head(&self, volume: Volume, seal: Option<u128>) -> Result<Arc<Head>, Lack> {
+        let mut lack = Lack::Lost(volume.head_file());
+        for source in self.sources() {
+            match self.head_from(source, volume, seal).await {
+                Ok(head) => return Ok(head),
+                Err(other) => lack = lack.or(other),
+            }
+        }
+        Err(lack)
+    }
+
+    /// Returns the head of a volume that was built, and proves that the roots lead to it.
+    pub(super) async fn own_head(&self, volume: Volume) -> Result<Arc<Head>, Lack> {
+        let first = volume.chapters().start;
+        let covers = |root: &&Arc<Head>| root.volume.chapters().contains(&first);
+        let root = self.look(|state| state.roots.iter().find(covers).cloned());
+        let mut head = root.ok_or(Lack::Failed)?;
+        while head.volume.height > volume.height {
+            let child =
+                (first >> (CHILD_BITS * (head.volume.height as u32 - 1))) as usize % CHILDREN;
+            let (volume, seal) = (head.volume.child(child), head.children[child].seal.get());
+            head = self.head_or_rebuild(volume, Some(seal)).await?;
+        }
+        Ok(head)
+    }
+
+    /// Reports a file that nobody has, and waits until the step that failed may be repeated.
+    pub(super) async fn recover(&self, lack: Lack) {
+        if let Lack::Lost(file) = lack {
+            self.change(|state| state.lost_file = Some(file));
+        }
+        self.pause(RETRY_NS).await;
+        self.change(|state| _ = state.lost_file.take_if(|file| lack == Lack::Lost(*file)));
+    }
+}

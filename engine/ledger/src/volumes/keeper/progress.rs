@@ -1,0 +1,135 @@
+//! The record of how far a replica's work on its volumes has come.
+//!
+//! It is saved after the work that it describes, so an old or a missing record only repeats work.
+
+use core::convert::Infallible;
+use core::ops::Range;
+
+use raft::old_history::{FileOrder, Source};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{RETRY_NS, Restart, Tasks};
+use crate::volumes::making;
+use crate::volumes::names::{CHILD_BITS, Counts, HEIGHTS, PROGRESS_FILE};
+use crate::volumes::pages::PAGE_BYTES;
+
+/// The nanoseconds between two saves.
+const SAVE_EVERY_NS: u64 = 1_000_000_000;
+
+/// The files of a volume that come to the disk and leave it together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Part {
+    /// The table of fields and, at height 1, the chapters. They may go once the store has them.
+    Rows = 0,
+    /// The head and the table of ids. New payments need them until the volume has a stored parent.
+    Ids = 1,
+}
+
+impl Part {
+    pub(super) const ALL: [Self; 2] = [Self::Rows, Self::Ids];
+
+    /// Returns the number of volumes of this height of which the volumes `others` make this part
+    /// dispensable.
+    pub(super) const fn superseded(self, others: &Counts, height: usize) -> u64 {
+        match self {
+            Self::Rows => others[height],
+            Self::Ids => others[height + 1] << CHILD_BITS,
+        }
+    }
+
+    pub(super) fn with_heights() -> impl Iterator<Item = (usize, Self)> {
+        (1..=HEIGHTS).flat_map(|height| Self::ALL.map(|part| (height, part)))
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Progress {
+    /// The volumes that exist, on this disk or elsewhere.
+    pub(super) built: Counts,
+    /// For each part, the volumes that were evicted, and those that are or were on this disk.
+    pub(super) evicted: [Counts; 2],
+    pub(super) filled: [Counts; 2],
+    /// The number of volumes of height 1 after the last adoption.
+    pub(super) adopted: u64,
+    /// The size of the parts that are filled and not evicted.
+    pub(super) disk_bytes: u64,
+    /// The height and the ordinal of the volume that the scrub reads next.
+    pub(super) scrub: [u64; 2],
+}
+
+impl Progress {
+    /// Returns the ordinals of the volumes of which the disk has this part.
+    pub(super) const fn kept(&self, part: Part, height: usize) -> Range<u64> {
+        self.evicted[part as usize][height]..self.filled[part as usize][height]
+    }
+
+    fn numbers(&mut self) -> impl Iterator<Item = &mut u64> {
+        let counts = self
+            .evicted
+            .iter_mut()
+            .chain(&mut self.filled)
+            .chain([&mut self.built]);
+        let others = [&mut self.adopted, &mut self.disk_bytes];
+        counts.flatten().chain(others).chain(&mut self.scrub)
+    }
+
+    fn encode(mut self) -> Vec<u8> {
+        let mut bytes = Vec::from_iter(self.numbers().flat_map(|number| number.to_le_bytes()));
+        bytes.extend_from_slice(&xxh3_64(&bytes).to_le_bytes());
+        bytes
+    }
+
+    fn parse(bytes: &[u8]) -> Option<Self> {
+        let mut progress = Self::default();
+        for (number, bytes) in progress.numbers().zip(bytes.as_chunks().0) {
+            *number = u64::from_le_bytes(*bytes);
+        }
+        // No history has 2^45 chapters.
+        let is_possible = |counts: &Counts| {
+            (0..)
+                .zip(counts)
+                .all(|(height, count)| *count < 1 << (45 - 3 * height))
+        };
+        let counts = [progress.evicted, progress.filled, [progress.built; 2]];
+        let is_sound = counts.as_flattened().iter().all(is_possible)
+            && progress.adopted <= progress.built[1]
+            && progress.disk_bytes < 1 << 62;
+        (is_sound && progress.encode() == bytes).then_some(progress)
+    }
+}
+
+impl Tasks {
+    pub(super) async fn read_progress(&self) {
+        let progress = loop {
+            match self
+                .read(Source::Disk, PROGRESS_FILE, (0, PAGE_BYTES))
+                .await
+            {
+                Ok(bytes) => break Progress::parse(&bytes),
+                Err(lack) if lack.is_final() => break None,
+                Err(_) => self.pause(RETRY_NS).await,
+            }
+        };
+        self.change(|state| state.progress = Some(progress.unwrap_or_default()));
+    }
+
+    /// Returns whether the progress is on the disk now.
+    async fn write_progress(&self, progress: Progress) -> bool {
+        let write = FileOrder::Write(making::copy(vec![progress.encode()]));
+        self.port.ask(PROGRESS_FILE, write).await.is_ok()
+    }
+
+    pub(super) async fn save_progress(&self) -> Result<Infallible, Restart> {
+        let mut saved = Progress::default();
+        loop {
+            let progress = self
+                .until(|state| state.progress.filter(|now| *now != saved))
+                .await;
+            if self.write_progress(progress).await {
+                saved = progress;
+                self.change(|state| state.saved = progress.built);
+            }
+            self.pause(SAVE_EVERY_NS).await;
+        }
+    }
+}

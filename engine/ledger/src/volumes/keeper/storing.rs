@@ -1,0 +1,120 @@
+//! Uploads volumes to the object store, and finds out which ones it has.
+//!
+//! The volumes of each height are stored in order, a parent after its children, and a head after the
+//! other files. So a head in the store proves that everything before and below it was read back.
+
+use core::convert::Infallible;
+
+use raft::old_history::{FileOrder, Source};
+
+use super::files::{FILES_AT_ONCE, Lack, files_of};
+use super::progress::Part;
+use super::{RETRY_NS, Restart, State, Tasks};
+use crate::volumes::names::{CHILD_BITS, Counts, HEIGHTS, Volume};
+use crate::volumes::pages::Check;
+use crate::volumes::port::{self, Task};
+
+impl State {
+    /// Returns the first volume of this height that the store lacks, if it could be uploaded.
+    fn unstored(&self, height: usize) -> Option<Volume> {
+        let stored = self.stored.as_ref()?;
+        let volume = Volume::new(height, stored[height]);
+        let has_children = height == 1 || stored[height - 1] >> CHILD_BITS > volume.ordinal;
+        (has_children && self.is_trusted(volume)).then_some(volume)
+    }
+
+    fn note_stored(&mut self, found: &Counts) {
+        let stored = self.stored.get_or_insert_default();
+        stored
+            .iter_mut()
+            .zip(found)
+            .for_each(|(stored, found)| *stored = (*stored).max(*found));
+    }
+}
+
+impl Tasks {
+    /// Asks the store for the volumes that it is not known to have. A leader does so only when it
+    /// begins to upload.
+    pub(super) async fn survey_store(&self) -> Result<Infallible, Restart> {
+        let mut has_uploaded = false;
+        loop {
+            let is_due = |state: &mut State| {
+                has_uploaded &= state.conditions.may_upload;
+                let is_behind = state.stored.is_none()
+                    || (1..=HEIGHTS).any(|height| state.unstored(height).is_some());
+                (state.conditions.has_store && state.trusted > 0 && is_behind && !has_uploaded)
+                    .then_some(())
+            };
+            self.until(is_due).await;
+            if let Ok(found) = self.find_stored().await {
+                has_uploaded = self.look(|state| state.conditions.may_upload);
+                self.change(|state| state.note_stored(&found));
+            }
+            self.pause(RETRY_NS).await;
+        }
+    }
+
+    async fn find_stored(&self) -> Result<Counts, Lack> {
+        let mut found = self.look(|state| state.stored.unwrap_or_default());
+        for height in (1..=HEIGHTS).rev() {
+            found[height] = found[height].max(found[height + 1] << CHILD_BITS);
+            while let volume = Volume::new(height, found[height])
+                && self.look(|state| state.is_trusted(volume))
+            {
+                let seal = self.own_head(volume).await?.summary.seal.get();
+                match self.head_from(Source::Store, volume, Some(seal)).await {
+                    Ok(_) => found[height] += 1,
+                    Err(Lack::Lost(_)) => break,
+                    Err(lack) => return Err(lack),
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    pub(super) async fn upload(&self, height: usize) -> Result<Infallible, Restart> {
+        loop {
+            let next = |state: &mut State| {
+                state
+                    .unstored(height)
+                    .filter(|_| state.conditions.may_upload)
+            };
+            let volume = self.until(next).await;
+            match self.upload_volume(volume).await {
+                Ok(()) => {
+                    let mut stored = Counts::default();
+                    stored[height] = volume.ordinal + 1;
+                    self.change(|state| state.note_stored(&stored));
+                }
+                Err(lack) => self.recover(lack).await,
+            }
+        }
+    }
+
+    async fn upload_volume(&self, volume: Volume) -> Result<(), Lack> {
+        let head = self.own_head(volume).await?;
+        let mut files = files_of(&head, Part::Rows).chain(files_of(&head, Part::Ids));
+        loop {
+            let mut uploads: Vec<Task<'_, _>> = Vec::new();
+            for (file, check) in files.by_ref().take(FILES_AT_ONCE) {
+                uploads.push(Box::pin(self.upload_file(volume, file, check)));
+            }
+            if port::all(uploads).await?.is_empty() {
+                return self.store(volume.head_file(), vec![head.encode()]).await;
+            }
+        }
+    }
+
+    async fn upload_file(&self, volume: Volume, file: u64, check: Check) -> Result<(), Lack> {
+        let pieces = self.load(file, &check).await;
+        if pieces.is_err() {
+            self.change(|state| state.suspect = Some(volume));
+        }
+        self.store(file, pieces?).await
+    }
+
+    async fn store(&self, file: u64, pieces: Vec<Vec<u8>>) -> Result<(), Lack> {
+        let stored = self.port.ask(file, FileOrder::Upload(pieces)).await;
+        stored.map(drop).map_err(|_| Lack::Failed)
+    }
+}

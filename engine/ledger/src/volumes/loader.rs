@@ -1,0 +1,209 @@
+//! Brings the pages that readers have missed into the cache.
+//!
+//! - Each page is asked of the disk, the stores and the peers in turn, until a copy passes its check.
+//! - Reads from the disk never queue behind those from elsewhere, so a store that is away delays
+//!   only the readers that need it.
+//! - A page that nobody has is not asked for again for a moment, and its readers are refused.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use raft::old_history::{Conditions, FileAnswer, FileOrder, PEER_READ_BYTES, Source, Wait};
+
+use crate::volumes::cache::Cache;
+use crate::volumes::head::Head;
+use crate::volumes::names::Volume;
+use crate::volumes::pages::{self, Check, PAGE_BYTES};
+
+/// The number of reads from stores and peers that one group has in flight at most.
+const REMOTE_READS_MAX: usize = 64;
+
+/// The nanoseconds after which a reader that has got none of its pages is refused.
+const PATIENCE_NS: u64 = 5_000_000_000;
+
+/// The nanoseconds after which any wait counts as one for a store, because the volumes that a reader
+/// needs may have to come from there. It ends before a client repeats its request.
+const DISK_PATIENCE_NS: u64 = 1_000_000_000;
+
+/// The nanoseconds for which a page that nobody has is not asked for again.
+const REST_NS: u64 = 200_000_000;
+
+/// Returns the places that may have a file, in the order in which they are asked.
+pub(super) fn sources(conditions: &Conditions) -> impl Iterator<Item = Source> + use<> {
+    let stores = [
+        Some(Source::Disk),
+        conditions.has_store.then_some(Source::Store),
+        (conditions.has_previous_store).then_some(Source::PreviousStore),
+    ];
+    (stores.into_iter().flatten()).chain((0..conditions.peers).map(Source::Peer))
+}
+
+/// The number of a file, and the first page of a part of it.
+pub(super) type Part = (u64, u64);
+
+/// The content of a part that a reader has missed.
+#[derive(Clone)]
+pub(super) enum Wanted {
+    /// The head of the volume with this seal.
+    Head(u128),
+    /// This many pages, or fewer at the end of the file.
+    Pages(usize, Check),
+}
+
+struct Load {
+    volume: Volume,
+    wanted: Wanted,
+    /// The number of sources that have failed.
+    tried: usize,
+    /// The time of the first request or, once all sources have failed, of the last failure.
+    since: u64,
+    has_failed: bool,
+}
+
+/// The things that one run of a reader has missed.
+#[derive(Debug, Default)]
+pub(crate) struct Missed {
+    pub(super) parts: Vec<Part>,
+    /// The number of chapters that the volumes must cover, if they cover fewer.
+    pub(super) chapters: Option<u64>,
+    pub(super) since: u64,
+}
+
+impl Missed {
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.parts.is_empty() && self.chapters.is_none()
+    }
+}
+
+/// The loads of one group.
+#[derive(Default)]
+pub(super) struct Loader {
+    loads: BTreeMap<Part, Load>,
+    local: Vec<Part>,
+    remote: VecDeque<Part>,
+    failed: VecDeque<Part>,
+    /// The part and the source of each order in flight, by token.
+    asked: BTreeMap<u64, (Part, Source)>,
+    remote_asked: usize,
+    /// A volume of which the disk has failed to provide a page.
+    pub(super) suspect: Option<Volume>,
+    pub(super) disk_reads: u64,
+    pub(super) remote_reads: u64,
+    pub(super) remote_bytes: u64,
+}
+
+impl Loader {
+    pub(super) fn want(&mut self, part: Part, volume: Volume, wanted: Wanted, now: u64) {
+        self.loads.entry(part).or_insert_with(|| {
+            self.local.push(part);
+            Load {
+                volume,
+                wanted,
+                tried: 0,
+                since: now,
+                has_failed: false,
+            }
+        });
+    }
+
+    /// Returns whether a reader must still wait. `chapters` is the number that the volumes cover.
+    pub(super) fn wait_of(&self, missed: &Missed, chapters: u64, waited: u64) -> Wait {
+        let loads = missed.parts.iter().filter_map(|part| self.loads.get(part));
+        let waits = loads.clone().next().is_some() || missed.chapters > Some(chapters);
+        match waits {
+            false => Wait::None,
+            true if waited > PATIENCE_NS => Wait::Failed,
+            true if loads.clone().any(|load| load.has_failed) => Wait::Failed,
+            true if waited > DISK_PATIENCE_NS => Wait::Remote,
+            true if loads.clone().any(|load| load.tried > 0) => Wait::Remote,
+            true => Wait::Disk,
+        }
+    }
+
+    /// Gives the orders that are due to `order`, which returns their tokens.
+    pub(super) fn advance(
+        &mut self,
+        conditions: &Conditions,
+        mut order: impl FnMut(u64, FileOrder) -> u64,
+    ) {
+        let now = conditions.now;
+        let has_rested = |part: &mut Part| self.loads[part].since + REST_NS <= now;
+        let rested = Vec::from_iter(core::iter::from_fn(|| self.failed.pop_front_if(has_rested)));
+        for part in rested {
+            self.loads.remove(&part);
+        }
+        while let Some(part) = self.next_part() {
+            let load = self.loads.get_mut(&part).expect("queued parts have loads");
+            let source = sources(conditions).nth(load.tried);
+            let Some(source) = source.filter(|_| now <= load.since + PATIENCE_NS) else {
+                (load.since, load.has_failed) = (now, true);
+                self.failed.push_back(part);
+                continue;
+            };
+            let read = FileOrder::Read {
+                source,
+                offset: part.1 * PAGE_BYTES as u64,
+                bytes: match load.wanted {
+                    Wanted::Head(_) => PEER_READ_BYTES,
+                    Wanted::Pages(count, _) => count * PAGE_BYTES,
+                },
+            };
+            self.remote_asked += usize::from(source != Source::Disk);
+            self.asked.insert(order(part.0, read), (part, source));
+        }
+    }
+
+    fn next_part(&mut self) -> Option<Part> {
+        let has_room = self.remote_asked < REMOTE_READS_MAX;
+        (self.local.pop()).or_else(|| self.remote.pop_front_if(|_| has_room))
+    }
+
+    pub(super) fn has_asked(&self, token: u64) -> bool {
+        self.asked.contains_key(&token)
+    }
+
+    /// Takes the answer to one of its orders, and puts intact pages into the cache.
+    pub(super) fn answer(&mut self, token: u64, answer: FileAnswer, owner: u64, cache: &mut Cache) {
+        let Some((part, source)) = self.asked.remove(&token) else {
+            return;
+        };
+        let bytes = answer.unwrap_or_default();
+        if source == Source::Disk {
+            self.disk_reads += u64::from(!bytes.is_empty());
+        } else {
+            self.remote_asked -= 1;
+            self.remote_reads += 1;
+            self.remote_bytes += bytes.len() as u64;
+        }
+        let mut load = self.loads.remove(&part).expect("asked parts have loads");
+        if load.take(part, &bytes, owner, cache).is_none() {
+            if source == Source::Disk {
+                self.suspect = Some(load.volume);
+            }
+            load.tried += 1;
+            self.loads.insert(part, load);
+            self.remote.push_back(part);
+        }
+    }
+}
+
+impl Load {
+    /// Puts the bytes into the cache, or returns `None` if they are not the whole and intact part.
+    fn take(&self, (file, first): Part, bytes: &[u8], owner: u64, cache: &mut Cache) -> Option<()> {
+        match &self.wanted {
+            Wanted::Head(seal) => {
+                let head = Head::parse(self.volume, bytes);
+                let head = head.filter(|head| head.summary.seal == *seal)?;
+                cache.put_head((owner, file), Arc::new(head));
+            }
+            Wanted::Pages(count, check) => {
+                let left = || check.pages(bytes).saturating_sub(first);
+                let is_whole = check.passes(file, first, bytes)
+                    && bytes.len().div_ceil(PAGE_BYTES) as u64 == left().min(*count as u64);
+                is_whole.then_some(())?;
+                cache.put((owner, file), first as usize, pages::split(bytes));
+            }
+        }
+        Some(())
+    }
+}

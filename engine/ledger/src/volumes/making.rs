@@ -1,0 +1,284 @@
+//! The work that produces the files of a volume. It runs on another thread, in small steps.
+//!
+//! The same chapters always yield the same bytes.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use raft::state_machine::ChapterWork;
+use rows::BLOCK_ROWS;
+use xxhash_rust::xxh3::Xxh3;
+use zerocopy::FromZeros;
+
+use crate::chapter::event_row::EventRow;
+use crate::chapter::{Chapter, FOOTER_BYTES};
+use crate::records::transfer::TransferFlags;
+use crate::volumes::band::{self, SAMPLES};
+use crate::volumes::head::{ChapterEntry, Head, IdRange, Summary};
+use crate::volumes::names::{CHILDREN, Table, Volume};
+use crate::volumes::pages::{PAGE_BYTES, Page, chapter_checksum};
+use crate::volumes::reader::ends_pending;
+use crate::volumes::table::{self, Entry, Layout, PieceWriter};
+
+/// Turns a function that appends the next piece of a file into work.
+pub(super) struct Steps<F>(pub(super) F);
+
+impl<F: FnMut(usize, &mut Vec<u8>) -> bool + Send> ChapterWork for Steps<F> {
+    fn next_piece(&mut self, budget: usize, piece: &mut Vec<u8>) -> bool {
+        (self.0)(budget, piece)
+    }
+}
+
+/// Returns the work that writes a file with these consecutive pieces.
+pub(super) fn copy(pieces: Vec<Vec<u8>>) -> Box<dyn ChapterWork> {
+    let mut pieces = pieces.into_iter();
+    Box::new(Steps(move |_, to: &mut Vec<u8>| {
+        to.append(&mut pieces.next().unwrap_or_default());
+        pieces.len() == 0
+    }))
+}
+
+/// A value that work shares with the task that ordered it, which looks only when the work is done.
+pub(super) struct Shared<T>(Arc<Mutex<T>>);
+
+impl<T> Shared<T> {
+    pub(super) fn new(value: T) -> Self {
+        Self(Arc::new(Mutex::new(value)))
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, T> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<T> Clone for Shared<T> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+/// One piece of a table on its way from unsorted entries to pages.
+#[derive(Default)]
+pub(super) struct Piece {
+    entries: Vec<Entry>,
+    writer: Option<PieceWriter>,
+    /// The layout of the table, including this piece once its first page is written.
+    pub(super) layout: Layout,
+    /// The pages of a table of ids, which go straight into the cache.
+    pub(super) pages: Vec<Box<Page>>,
+}
+
+impl Piece {
+    pub(super) fn after(layout: Layout) -> Self {
+        Self {
+            layout,
+            ..Self::default()
+        }
+    }
+
+    /// Appends the entries that these pages of a child have for the piece with this number.
+    pub(super) fn add(&mut self, pages: &[u8], child: usize, number: u64) {
+        let keys = table::keys_of(self.layout.piece_bits.get() as u32, number);
+        table::read_entries(pages, keys, child, &mut self.entries);
+    }
+
+    /// Sorts the entries in its first step, and appends pages in the others.
+    pub(super) fn write(
+        &mut self,
+        (volume, seal): (Volume, u128),
+        (table, number): (Table, u64),
+        budget: usize,
+        to: &mut Vec<u8>,
+    ) -> bool {
+        let Some(writer) = &mut self.writer else {
+            let mut entries = core::mem::take(&mut self.entries);
+            match (volume.height, table) {
+                (1, Table::Ids) => entries.sort_unstable_by_key(|entry| entry.0),
+                // The entries of each child are sorted already, which this sort makes use of.
+                _ => entries.sort_by_key(|entry| entry.0),
+            }
+            table::join(&mut entries);
+            if number == 0 {
+                self.layout = Layout::new(self.layout.piece_bits.get() as u32, entries.len());
+            }
+            let writer =
+                PieceWriter::new(entries, self.layout, seal, volume.piece_file(table, number));
+            (self.layout, self.writer) = (writer.counted(), Some(writer));
+            return false;
+        };
+        for _ in 0..(budget / PAGE_BYTES).max(1) {
+            let page = writer.next_page();
+            to.extend_from_slice(&*page);
+            self.pages.extend((table == Table::Ids).then_some(page));
+            if writer.is_done() {
+                self.writer = None;
+                return true;
+            }
+        }
+        false
+    }
+}
+
+/// A volume of height 1 that is being made from its chapters.
+pub(super) struct FirstVolume {
+    /// The chapters that have not been read yet, each with the number of its file, last first.
+    chapters: Vec<(u64, Chapter)>,
+    head: Head,
+    /// The range within which ids get no entries. The head gets the range that they really use.
+    band: IdRange,
+    pub(super) pieces: [Piece; 2],
+    /// The number of a chapter whose content does not match its checksum.
+    pub(super) damaged: Option<u64>,
+}
+
+impl FirstVolume {
+    /// Prepares the volume that follows the one with the summary `previous`.
+    pub(super) fn new(
+        ordinal: u64,
+        mut chapters: Vec<(u64, Chapter)>,
+        previous: Option<Summary>,
+    ) -> Self {
+        let last = *chapters[CHILDREN - 1].1.footer();
+        let mut summary = Summary {
+            seal: last.checksum,
+            seed: (last.checksum.get() as u64).into(),
+            timestamp_last: last.timestamp_last,
+            band: IdRange::EMPTY,
+            listed: IdRange::EMPTY,
+            has_common_values: 1.into(),
+            ..Summary::new_zeroed()
+        };
+        if let Some(previous) = previous {
+            (summary.previous, summary.seed) = (previous.seal, previous.seed);
+            summary.reach = previous.reach;
+        }
+        chapters.reverse();
+        Self {
+            chapters,
+            head: Head {
+                volume: Volume::new(1, ordinal),
+                summary,
+                children: Vec::new(),
+                chapters: Vec::new(),
+                checksums: Vec::new(),
+            },
+            band: IdRange::EMPTY,
+            pieces: Default::default(),
+            damaged: None,
+        }
+    }
+
+    /// Takes one step of writing a table. The first steps read one chapter each.
+    pub(super) fn write(&mut self, table: Table, budget: usize, to: &mut Vec<u8>) -> bool {
+        if self.chapters.len() == CHILDREN {
+            let [late, early] = [0, CHILDREN - 1].map(|at| sample(&self.chapters[at].1));
+            self.band = band::find(&early, &late, self.head.summary.reach[0].get());
+        }
+        if let Some((file, chapter)) = self.chapters.pop() {
+            self.read(file, &chapter);
+            return false;
+        }
+        let of = (self.head.volume, self.head.summary.seal.get());
+        // An empty file fails every check, so nothing that rests on a damaged chapter is ever used.
+        self.damaged.is_some() || self.pieces[table as usize].write(of, (table, 0), budget, to)
+    }
+
+    /// Returns the head's file. Both tables must have been written.
+    pub(super) fn head(&mut self) -> Vec<u8> {
+        let summary = &mut self.head.summary;
+        summary.tables = [self.pieces[0].layout, self.pieces[1].layout];
+        let mut head = Head {
+            summary: *summary,
+            children: Vec::new(),
+            chapters: self.head.chapters.clone(),
+            checksums: self.head.checksums.clone(),
+            ..self.head
+        };
+        let before = head.summary.reach[1];
+        head.summary.reach = [
+            before,
+            before.get().max(head.summary.band.last.get()).into(),
+        ];
+        match self.damaged.is_none() && self.chapters.is_empty() {
+            true => head.encode(),
+            false => Vec::new(),
+        }
+    }
+
+    fn read(&mut self, file: u64, chapter: &Chapter) {
+        let (child, bytes) = (1 << self.head.chapters.len(), chapter.bytes());
+        let (mut content, mut left) = (Xxh3::new(), bytes.len() - FOOTER_BYTES);
+        for page in bytes.chunks(PAGE_BYTES) {
+            self.head.checksums.push(chapter_checksum(page).into());
+            content.update(&page[..left.min(page.len())]);
+            left = left.saturating_sub(PAGE_BYTES);
+        }
+        if chapter.footer().content != content.digest128() || !chapter.has_its_footer() {
+            self.damaged = Some(file);
+        }
+        let (seed, fields) = (self.head.summary.seed.get(), &mut self.pieces[1].entries);
+        (chapter.fields()).each_hash(|hash| fields.push((table::hash_key(hash), child)));
+        each_ending(chapter, |id| {
+            fields.push((table::ending_key(id, seed), child))
+        });
+        let band = self.read_ids(chapter, child);
+        let summary = &mut self.head.summary;
+        summary.band = summary.band.joined(band);
+        summary.has_common_values &= u64::from(chapter.has_common_values());
+        self.head.chapters.push(ChapterEntry {
+            file: file.into(),
+            bytes: (bytes.len() as u64).into(),
+            band,
+            footer: *chapter.footer(),
+        });
+    }
+
+    /// Makes entries for the ids outside the band, and returns the range of the others.
+    fn read_ids(&mut self, chapter: &Chapter, child: u8) -> IdRange {
+        let (least, largest) = (chapter.footer().id_min.get(), chapter.footer().id_max.get());
+        if self.band.contains(least) && self.band.contains(largest) {
+            return IdRange::new(least, largest);
+        }
+        let (summary, rows) = (&mut self.head.summary, chapter.rows().len());
+        let (mut band, mut ids) = (IdRange::EMPTY, vec![0; rows.min(BLOCK_ROWS)]);
+        for first in (0..rows).step_by(BLOCK_ROWS) {
+            chapter.read_ids(first, &mut ids);
+            // The row of an expiry has the id 0.
+            for &id in ids.iter().filter(|id| **id != 0) {
+                if self.band.contains(id) {
+                    band = band.joined(IdRange::new(id, id));
+                } else {
+                    summary.listed = summary.listed.joined(IdRange::new(id, id));
+                    let key = table::id_key(id, summary.seed.get());
+                    self.pieces[0].entries.push((key, child));
+                }
+            }
+        }
+        band
+    }
+}
+
+/// Returns ids from evenly spaced rows of a chapter.
+fn sample(chapter: &Chapter) -> Vec<u128> {
+    let rows = chapter.rows().len();
+    let step = (rows / SAMPLES).max(1);
+    // The offset varies, so that the samples do not all have the same position in their chains.
+    let places = (0..rows / step).map(|nth| nth * step + nth % step);
+    Vec::from_iter(places.map(|place| chapter.row(place).fields().id.get()))
+}
+
+/// Passes the id of each pending transfer that a row of the chapter ends to `take`.
+fn each_ending(chapter: &Chapter, mut take: impl FnMut(u128)) {
+    let (rows, ending) = (
+        chapter.rows().len(),
+        TransferFlags::RESOLVING.with(TransferFlags::EXPIRY),
+    );
+    for first in (0..rows).step_by(BLOCK_ROWS) {
+        if chapter.block_may_have(first, ending) {
+            chapter.read(first..rows.min(first + BLOCK_ROWS), |row: &EventRow| {
+                if ends_pending(row) {
+                    take(row.fields().pending_id.get());
+                }
+            });
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! The positions of volumes in the history, and the numbers of their files.
+
+use core::ops::Range;
+
+use raft::old_history::INDEX_FILES;
+
+/// The base-2 logarithm of [`CHILDREN`].
+pub(crate) const CHILD_BITS: u32 = 3;
+
+/// The number of chapters or volumes that a volume covers.
+pub(crate) const CHILDREN: usize = 1 << CHILD_BITS;
+
+/// The greatest height. Volumes of that height are larger than the longest history.
+pub(crate) const HEIGHTS: usize = 11;
+
+/// The file in which a replica records how far its work on volumes has come.
+pub(crate) const PROGRESS_FILE: u64 = INDEX_FILES;
+
+/// One of the two tables of a volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Table {
+    /// The ids that lie outside the band of their volume.
+    Ids = 0,
+    /// The values of searchable fields, and the ids of the pending transfers that rows have ended.
+    Fields = 1,
+}
+
+/// Identifies a volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Volume {
+    /// The height, from 1 to [`HEIGHTS`].
+    pub(crate) height: usize,
+    /// The position among the volumes of this height, counted from 0.
+    pub(crate) ordinal: u64,
+}
+
+impl Volume {
+    pub(crate) const fn new(height: usize, ordinal: u64) -> Self {
+        Self { height, ordinal }
+    }
+
+    /// Returns the ordinals of the tier-0 chapters that the volume covers.
+    pub(crate) const fn chapters(self) -> Range<u64> {
+        let bits = CHILD_BITS * self.height as u32;
+        self.ordinal << bits..(self.ordinal + 1) << bits
+    }
+
+    /// Returns one of the children. Those of height 0 are chapters.
+    pub(crate) const fn child(self, child: usize) -> Self {
+        Self::new(self.height - 1, (self.ordinal << CHILD_BITS) + child as u64)
+    }
+
+    /// Returns the most leading bits of a key that may select a piece of a table.
+    pub(crate) const fn piece_bits_max(self) -> u32 {
+        CHILD_BITS * self.height as u32 + 6
+    }
+
+    /// Returns the number of the head's file.
+    pub(crate) const fn head_file(self) -> u64 {
+        self.file(2, 0)
+    }
+
+    /// Returns the number of the file with one piece of a table.
+    pub(crate) const fn piece_file(self, table: Table, piece: u64) -> u64 {
+        self.file(table as u64, piece)
+    }
+
+    const fn file(self, kind: u64, piece: u64) -> u64 {
+        let place = self.ordinal << self.piece_bits_max() | piece;
+        INDEX_FILES | (self.height as u64) << 59 | kind << 57 | place
+    }
+}
+
+/// A number of volumes for each height, which counts those from the first on.
+pub(crate) type Counts = [u64; HEIGHTS + 2];
+
+/// Returns the volumes among these that have no parent, in the order of their rows.
+pub(crate) fn roots(counts: &Counts) -> impl Iterator<Item = Volume> + use<> {
+    let counts = *counts;
+    (1..=HEIGHTS).rev().flat_map(move |height| {
+        let ordinals = counts[height + 1] << CHILD_BITS..counts[height];
+        ordinals.map(move |ordinal| Volume::new(height, ordinal))
+    })
+}

@@ -1,0 +1,221 @@
+//! Reads the rows, the balances and the indexes of a tier-0 chapter through the page cache.
+//!
+//! Every method returns nothing if it misses a page; see [`crate::volumes::reader`].
+
+use core::ops::Range;
+use std::sync::Arc;
+
+use rows::{Block, HEADER_BYTES, ROW_BYTES, SLACK};
+use zerocopy::FromBytes;
+use zerocopy::little_endian::{U32, U64};
+
+use crate::chapter::balance_stream::{self, STRIDE};
+use crate::chapter::balances::Both;
+use crate::chapter::event_row::EventRow;
+use crate::chapter::find_blocks::{Field, Key};
+use crate::chapter::hash_index::Shape;
+use crate::chapter::packed_rows::{PackedRows, block_rows};
+use crate::chapter::{CHAPTER_VERSION, Footer};
+use crate::volumes::head::Head;
+use crate::volumes::loader::Wanted;
+use crate::volumes::pages::{Check, PAGE_BYTES};
+use crate::volumes::reader::Reader;
+
+/// The number of pages that are loaded together. A store and an encrypted disk read as many anyway.
+const WINDOW: usize = 16;
+
+/// The number of further windows that a reader gets who goes through the rows in order.
+const WINDOWS_AHEAD: usize = 8;
+
+/// The positions of the sections in a footer.
+const ROWS: usize = 0;
+const BALANCES: usize = 1;
+const BALANCE_STARTS: usize = 2;
+const IDS: usize = 3;
+const FIELDS: usize = 4;
+
+/// A chapter below the horizon.
+pub(crate) struct OldChapter<'a> {
+    reader: &'a Reader,
+    pub(super) head: Arc<Head>,
+    pub(super) child: usize,
+}
+
+impl<'a> OldChapter<'a> {
+    pub(super) const fn new(reader: &'a Reader, head: Arc<Head>, child: usize) -> Self {
+        Self {
+            reader,
+            head,
+            child,
+        }
+    }
+
+    fn footer(&self) -> &Footer {
+        &self.head.chapters[self.child].footer
+    }
+
+    /// Returns the numbers of the chapter's rows.
+    pub(crate) fn rows(&self) -> Range<usize> {
+        self.reader.rows_of(self.head.volume.child(self.child))
+    }
+
+    fn section_bytes(&self, section: usize) -> usize {
+        self.footer().sections[section].bytes.get() as usize
+    }
+
+    /// Returns a copy of a part of a section.
+    fn bytes(&self, section: usize, part: Range<usize>) -> Option<Vec<u8>> {
+        (part.start <= part.end && part.end <= self.section_bytes(section)).then_some(())?;
+        let start = self.footer().sections[section].offset.get() as usize;
+        let (mut at, end) = (start + part.start, start + part.end);
+        let (reader, entry) = (self.reader, &self.head.chapters[self.child]);
+        let cache = reader.cache.lock();
+        let file = cache.get((reader.owner, entry.file.get()));
+        let page = |number: usize| file.and_then(|file| file.page(number));
+        let want = |window: usize| {
+            let wanted = Wanted::Pages(WINDOW, Check::Chapter(Arc::clone(&self.head), self.child));
+            let part = (entry.file.get(), (window * WINDOW) as u64);
+            if part.1 < entry.pages() && page(window * WINDOW).is_none() {
+                reader.miss(self.head.volume, part, wanted);
+            }
+        };
+        let mut bytes = Vec::with_capacity(part.len() + SLACK);
+        while at < end {
+            let Some(page) = page(at / PAGE_BYTES) else {
+                let (first, last) = (at / PAGE_BYTES / WINDOW, (end - 1) / PAGE_BYTES / WINDOW);
+                let is_cached = |back| first >= back && page((first - back) * WINDOW).is_some();
+                let is_in_order = section <= BALANCES && is_cached(1) && is_cached(2);
+                (first..=last + WINDOWS_AHEAD * usize::from(is_in_order)).for_each(want);
+                return None;
+            };
+            let from = at % PAGE_BYTES;
+            bytes.extend_from_slice(&page[from..PAGE_BYTES.min(from + end - at)]);
+            at += PAGE_BYTES - from;
+        }
+        reader.hits.update(|hits| hits + 1);
+        Some(bytes)
+    }
+
+    /// Returns the range between two neighbours in a table of offsets. The last one ends at `end`.
+    fn between(
+        &self,
+        (section, table): (usize, usize),
+        at: usize,
+        end: usize,
+    ) -> Option<Range<usize>> {
+        let first = table + at * size_of::<U32>();
+        let last = self
+            .section_bytes(section)
+            .min(first + 2 * size_of::<U32>());
+        let bytes = self.bytes(section, first..last)?;
+        let offsets = <[U32]>::ref_from_bytes(&bytes).ok()?;
+        let offset = |at: usize| offsets.get(at).map(|offset| offset.get() as usize);
+        Some(offset(0)?..offset(1).unwrap_or(end))
+    }
+
+    /// Returns the row with this number, which must be one of the chapter's.
+    pub(crate) fn row(&self, row: usize) -> Option<EventRow> {
+        let (place, row_bits) = (row - self.rows().start, self.reader.row_bits);
+        if self.footer().version != CHAPTER_VERSION {
+            let bytes = self.bytes(ROWS, place * ROW_BYTES..(place + 1) * ROW_BYTES)?;
+            return EventRow::read_from_bytes(&bytes).ok();
+        }
+        let rows = block_rows(row_bits);
+        let key = (self.head.chapters[self.child].file.get(), place / rows);
+        let (known, bytes) = &mut *self.reader.block.borrow_mut();
+        if *known != key || bytes.len() < HEADER_BYTES {
+            let table = self
+                .section_bytes(ROWS)
+                .checked_sub(PackedRows::starts_bytes(row_bits))?;
+            *bytes = self.bytes(ROWS, self.between((ROWS, table), key.1, table)?)?;
+            bytes.extend_from_slice(&[0; SLACK]);
+            *known = key;
+        }
+        Some(EventRow::of_bytes(
+            Block::parse(bytes, rows)?.row(place % rows),
+        ))
+    }
+
+    /// Returns the balances of both accounts after the row with this number.
+    pub(crate) fn balances(&self, row: usize) -> Option<Both> {
+        let (place, end) = (row - self.rows().start, self.section_bytes(BALANCES));
+        let part = self.between((BALANCE_STARTS, 0), place / STRIDE, end)?;
+        balance_stream::read(place % STRIDE, &self.bytes(BALANCES, part)?, &[0; 4])
+    }
+
+    /// Returns the numbers of the rows that one of the chapter's indexes lists for a key.
+    fn listed(&self, section: usize, key: Key) -> Option<Vec<usize>> {
+        let shape = Shape {
+            place_bits: self.reader.row_bits,
+        };
+        let (slice, group) = shape.locate(key.hash());
+        let directory = (shape.slices() + 1) * size_of::<U64>();
+        let at = self.section_bytes(section).checked_sub(directory)? + slice * size_of::<U64>();
+        let slice = U64::read_from_bytes(&self.bytes(section, at..at + size_of::<U64>())?).ok()?;
+        let slice = slice.get() as usize;
+        let entries = self.between((section, slice), group, 0)?;
+        let at = |entry: usize| slice + (shape.slice_groups() + 1 + entry) * size_of::<U32>();
+        let entries = self.bytes(section, at(entries.start)..at(entries.end))?;
+        let entries = <[U32]>::ref_from_bytes(&entries).ok()?.iter();
+        let own = entries.filter(|entry| shape.is_entry_of(entry.get(), key.hash()));
+        let first = self.rows().start;
+        Some(
+            own.map(|entry| first + shape.place(entry.get().into()))
+                .collect(),
+        )
+    }
+
+    /// Returns the numbers of the rows among `rows` that may have a field's value, in order.
+    pub(crate) fn rows_with(&self, key: Key, rows: Range<usize>) -> Vec<usize> {
+        let mut listed = self.listed(FIELDS, key).unwrap_or_default();
+        listed.retain(|row| rows.contains(row));
+        listed
+    }
+
+    /// Returns the blocks that may have a key of each list, in order.
+    pub(crate) fn blocks_with(&self, conditions: &[Vec<Key>]) -> Vec<Range<usize>> {
+        let size = block_rows(self.reader.row_bits);
+        let mut blocks = Vec::from_iter(self.rows().step_by(size).map(|row| row..row + size));
+        for keys in conditions
+            .iter()
+            .filter(|_| self.footer().common_values != 0)
+        {
+            let having = keys
+                .iter()
+                .flat_map(|key| self.rows_with(*key, self.rows()));
+            let mut having = Vec::from_iter(having.map(|row| row / size));
+            having.sort_unstable();
+            blocks.retain(|block| having.binary_search(&(block.start / size)).is_ok());
+        }
+        blocks
+    }
+
+    /// Returns the number and the content of the row with this id.
+    pub(super) fn find_id(&self, id: u128) -> Option<(usize, EventRow)> {
+        // Entries with equal hashes are sorted by id.
+        let mut rows = &self.listed(IDS, Key::new(Field::Id, id))?[..];
+        while let Some(&middle) = rows.get(rows.len() / 2) {
+            let event = self.row(middle)?;
+            rows = match event.fields().id.get() {
+                found if found == id => return Some((middle, event)),
+                found if found < id => &rows[rows.len() / 2 + 1..],
+                _ => &rows[..rows.len() / 2],
+            };
+        }
+        None
+    }
+
+    /// Returns the number of the first row whose timestamp is at least `moment`.
+    pub(super) fn first_since(&self, moment: u64) -> usize {
+        let Range { mut start, mut end } = self.rows();
+        while start < end && moment > self.footer().timestamp_first.get() {
+            let middle = usize::midpoint(start, end);
+            match self.row(middle) {
+                Some(event) if event.fields().timestamp.get() < moment => start = middle + 1,
+                Some(_) => end = middle,
+                None => break,
+            }
+        }
+        start
+    }
+}

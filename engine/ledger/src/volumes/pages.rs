@@ -1,0 +1,73 @@
+//! The pages in which the files of volumes are read, and the checks that prove them intact.
+//!
+//! A table's page ends with its own checksum, which also covers its place and its volume's seal. A
+//! chapter has no room for that, so the checksums of its pages are in its volume's head.
+
+use std::sync::Arc;
+
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+use zerocopy::IntoBytes;
+
+use crate::records::mutants::{Mutant, is_planted};
+use crate::volumes::head::Head;
+
+pub(crate) const PAGE_BYTES: usize = 4_096;
+
+/// The bytes of a table's page before its checksum.
+pub(super) const CONTENT_BYTES: usize = PAGE_BYTES - size_of::<u64>();
+
+pub(crate) type Page = [u8; PAGE_BYTES];
+
+/// Returns the checksum of a page of a chapter.
+pub(super) fn chapter_checksum(page: &[u8]) -> u32 {
+    xxh3_64(page) as u32
+}
+
+/// Returns the checksum with which a page of a table ends.
+pub(super) fn table_checksum(seal: u128, (file, page): (u64, u64), content: &[u8]) -> [u8; 8] {
+    let place = [seal as u64, (seal >> 64) as u64, file, page].map(u64::to_le_bytes);
+    xxh3_64_with_seed(content, xxh3_64(place.as_bytes())).to_le_bytes()
+}
+
+/// The way in which the pages of one file are verified.
+#[derive(Clone)]
+pub(super) enum Check {
+    /// The file is a piece of a table of the volume with this seal.
+    Table(u128),
+    /// The file is this child of the volume with this head.
+    Chapter(Arc<Head>, usize),
+}
+
+impl Check {
+    /// Returns whether `bytes` are intact pages of the file, starting with the page `first`.
+    pub(super) fn passes(&self, file: u64, first: u64, bytes: &[u8]) -> bool {
+        let mut pages = (first..).zip(bytes.chunks(PAGE_BYTES));
+        let is_intact = pages.all(|(number, page)| match self {
+            Self::Table(seal) => {
+                let (content, checksum) = page.split_at(CONTENT_BYTES.min(page.len()));
+                table_checksum(*seal, (file, number), content) == checksum
+            }
+            Self::Chapter(head, child) => {
+                head.page_checksum(*child, number) == Some(chapter_checksum(page))
+            }
+        });
+        !bytes.is_empty() && (is_intact || is_planted(Mutant::PagesUnchecked))
+    }
+
+    /// Returns the number of the file's pages, given one of them that has passed the check.
+    pub(super) fn pages(&self, page: &[u8]) -> u64 {
+        match self {
+            Self::Table(_) => super::table::page_count(page),
+            Self::Chapter(head, child) => head.chapters[*child].pages(),
+        }
+    }
+}
+
+/// Copies verified bytes into separate pages. A short last page is filled with zeros.
+pub(super) fn split(bytes: &[u8]) -> impl Iterator<Item = Box<Page>> {
+    bytes.chunks(PAGE_BYTES).map(|bytes| {
+        let mut page = Box::new([0; PAGE_BYTES]);
+        page[..bytes.len()].copy_from_slice(bytes);
+        page
+    })
+}

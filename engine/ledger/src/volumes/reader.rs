@@ -1,0 +1,358 @@
+//! Searches the volumes for an id, a field's value or a time.
+//!
+//! A reader never waits. If it misses a page, it asks for it, notes that in [`Missed`] and goes on
+//! as if the page were empty, which reveals further pages that can be loaded in parallel. The
+//! caller must discard everything that it has learnt since the first miss.
+
+use core::cell::{Cell, RefCell};
+use core::ops::{ControlFlow, Range};
+use std::sync::Arc;
+
+use raft::old_history::Wait;
+
+use crate::chapter::event_row::{EventRow, RowKind};
+use crate::chapter::find_blocks::{Field, Key, each};
+use crate::records::mutants::{Mutant, is_planted};
+use crate::records::transfer::{Transfer, TransferFlags};
+use crate::volumes::cache::PageCache;
+use crate::volumes::head::{Head, Summary};
+use crate::volumes::id_filter::IdFilter;
+use crate::volumes::loader::{Loader, Missed, Wanted};
+use crate::volumes::making::Shared;
+use crate::volumes::names::{CHILDREN, Table, Volume};
+pub(crate) use crate::volumes::old_chapter::OldChapter;
+use crate::volumes::pages::{Check, Page};
+use crate::volumes::table::{self, SLOTS};
+
+/// The number of parts after which one run of a reader asks for no more.
+const MISSES_MAX: usize = 256;
+
+/// The bytes that a cache must have for each such part. Otherwise the parts that a reader needs later
+/// could evict those that it needs first, in every run.
+const CACHE_BYTES_PER_MISS: usize = 1 << 20;
+
+/// A group's access to its volumes.
+pub(crate) struct Reader {
+    pub(super) cache: PageCache,
+    /// The number under which the cache knows this group's files.
+    pub(super) owner: u64,
+    pub(super) row_bits: u32,
+    pub(super) roots: Vec<Arc<Head>>,
+    pub(super) filter: Option<Shared<IdFilter>>,
+    /// The number of chapters that the roots are known to describe truly.
+    pub(super) trusted: u64,
+    pub(super) now: u64,
+    /// The first time that the reader was told, before which nobody counts as waiting.
+    pub(super) began: Option<u64>,
+    pub(super) loader: RefCell<Loader>,
+    missed: RefCell<Missed>,
+    misses_max: usize,
+    /// The number of accesses that have found nothing in the cache, and that it has served.
+    misses: Cell<u64>,
+    pub(super) hits: Cell<u64>,
+    /// The file, the number and the bytes of the block of rows that was read last.
+    pub(super) block: RefCell<((u64, usize), Vec<u8>)>,
+}
+
+impl Reader {
+    pub(crate) fn new(cache: PageCache, row_bits: u32) -> Self {
+        let owner = cache.lock().new_owner();
+        let misses_max = (cache.lock().bytes_max / CACHE_BYTES_PER_MISS).clamp(1, MISSES_MAX);
+        Self {
+            misses_max,
+            cache,
+            owner,
+            row_bits,
+            roots: Vec::new(),
+            filter: None,
+            trusted: 0,
+            now: 0,
+            began: None,
+            loader: RefCell::default(),
+            missed: RefCell::default(),
+            misses: Cell::new(0),
+            hits: Cell::new(0),
+            block: RefCell::default(),
+        }
+    }
+
+    /// Returns the number of rows that the volumes are known to describe truly.
+    pub(crate) const fn trusted_rows(&self) -> usize {
+        (self.trusted as usize) << self.row_bits
+    }
+
+    /// Returns a number that changes with every miss.
+    pub(crate) fn misses(&self) -> u64 {
+        self.misses.get()
+    }
+
+    /// Returns whether this run has missed so much that it should end.
+    pub(crate) fn is_saturated(&self) -> bool {
+        let missed = self.missed.borrow();
+        missed.parts.len() >= self.misses_max || missed.chapters.is_some()
+    }
+
+    /// Ends a run, and returns what it has missed.
+    pub(crate) fn take_missed(&self) -> Missed {
+        Missed {
+            since: self.now,
+            ..self.missed.take()
+        }
+    }
+
+    /// Runs a function as if nothing had been missed yet. It must not miss anything itself.
+    pub(crate) fn afresh<T>(&self, run: impl FnOnce() -> T) -> T {
+        let missed = self.missed.take();
+        let result = run();
+        let again = self.missed.replace(missed);
+        debug_assert!(again.is_empty(), "{again:?}");
+        result
+    }
+
+    pub(crate) fn wait_of(&self, missed: &Missed) -> Wait {
+        let waited = self
+            .now
+            .saturating_sub(missed.since.max(self.began.unwrap_or(0)));
+        (self.loader.borrow()).wait_of(missed, self.trusted, waited)
+    }
+
+    /// Returns whether the volumes cover the rows before `end`. Otherwise that counts as a miss.
+    pub(crate) fn covers(&self, end: usize) -> bool {
+        if end > self.trusted_rows() {
+            self.misses.update(|misses| misses + 1);
+            self.missed.borrow_mut().chapters = Some(end.div_ceil(1 << self.row_bits) as u64);
+        }
+        end <= self.trusted_rows()
+    }
+
+    pub(super) fn miss(&self, volume: Volume, part: (u64, u64), wanted: Wanted) {
+        self.misses.update(|misses| misses + 1);
+        let parts = &mut self.missed.borrow_mut().parts;
+        if parts.len() < self.misses_max && !parts.contains(&part) {
+            parts.push(part);
+            (self.loader.borrow_mut()).want(part, volume, wanted, self.now);
+        }
+    }
+
+    pub(super) fn rows_of(&self, volume: Volume) -> Range<usize> {
+        let chapters = volume.chapters();
+        (chapters.start as usize) << self.row_bits..(chapters.end as usize) << self.row_bits
+    }
+
+    fn child_head(&self, parent: &Head, child: usize) -> Option<Arc<Head>> {
+        let volume = parent.volume.child(child);
+        let key = (self.owner, volume.head_file());
+        let head = self
+            .cache
+            .lock()
+            .get(key)
+            .and_then(|file| file.head.clone());
+        match head {
+            Some(_) => self.hits.update(|hits| hits + 1),
+            None => {
+                let wanted = Wanted::Head(parent.children[child].seal.get());
+                self.miss(volume, (key.1, 0), wanted);
+            }
+        }
+        head
+    }
+
+    /// Passes a page of a table to `look`, or misses it.
+    fn table_page<T>(
+        &self,
+        (volume, seal): (Volume, u128),
+        (file, number): (u64, usize),
+        look: impl FnOnce(&Page) -> T,
+    ) -> Option<T> {
+        let cache = self.cache.lock();
+        let page = cache
+            .get((self.owner, file))
+            .and_then(|file| file.page(number));
+        match page {
+            Some(_) => self.hits.update(|hits| hits + 1),
+            None => self.miss(
+                volume,
+                (file, number as u64),
+                Wanted::Pages(1, Check::Table(seal)),
+            ),
+        }
+        page.map(look)
+    }
+
+    /// Returns a bitmap of the children of a volume that have this key in one of its tables.
+    pub(super) fn probe(&self, volume: Volume, summary: &Summary, table: Table, key: u64) -> u8 {
+        let layout = summary.layout(table);
+        if layout.entries == 0 {
+            return 0;
+        }
+        let (piece, slot) = layout.place(key);
+        let (of, file) = (
+            (volume, summary.seal.get()),
+            volume.piece_file(table, piece),
+        );
+        let look = |number, slot| {
+            let search = |page: &Page| (table::search(page, slot, key), table::page_count(page));
+            self.table_page(of, (file, number), search)
+        };
+        let mut low = slot / SLOTS;
+        let mut high = match look(low, slot % SLOTS) {
+            Some((None, pages)) => pages as usize - 1,
+            found => return found.and_then(|found| found.0).unwrap_or(0),
+        };
+        // The key is nearly always on the next page. Keys that crowd together need more steps.
+        let (mut step, mut children) = (1, None);
+        while low < high && (low + 1 < high || children.is_none()) {
+            let page = low + step.min((high - low).div_ceil(2));
+            match look(page, 0) {
+                None => return 0,
+                Some((None, _)) => (low, step) = (page, 2 * step),
+                Some((found, _)) => (high, children) = (page, found),
+            }
+        }
+        children.unwrap_or(0)
+    }
+
+    /// Calls `visit` for the chapters that overlap `rows`, forwards or backwards, until it breaks.
+    /// `select` returns a bitmap of the children of a volume that must be entered.
+    fn descend<T>(
+        &self,
+        (rows, reversed): (&Range<usize>, bool),
+        select: &impl Fn(&Head) -> u8,
+        visit: &mut impl FnMut(OldChapter<'_>) -> Option<T>,
+    ) -> Option<T> {
+        if rows.is_empty() || !self.covers(rows.end) {
+            return None;
+        }
+        let mut found = None;
+        let skipped = usize::from(is_planted(Mutant::RootSkipped) && self.roots.len() > 1);
+        _ = each(skipped..self.roots.len(), reversed, |root| {
+            found = self.enter(&self.roots[root], (rows, reversed), select, visit);
+            stop_if(found.is_some())
+        });
+        found
+    }
+
+    fn enter<T>(
+        &self,
+        head: &Arc<Head>,
+        (rows, reversed): (&Range<usize>, bool),
+        select: &impl Fn(&Head) -> u8,
+        visit: &mut impl FnMut(OldChapter<'_>) -> Option<T>,
+    ) -> Option<T> {
+        let overlaps = |volume| {
+            let own = self.rows_of(volume);
+            own.start < rows.end && rows.start < own.end
+        };
+        if !overlaps(head.volume) {
+            return None;
+        }
+        if self.is_saturated() {
+            self.misses.update(|misses| misses + 1);
+            return None;
+        }
+        let (selected, mut found) = (select(head), None);
+        let is_entered = |at: &usize| selected >> at & 1 == 1 && overlaps(head.volume.child(*at));
+        _ = each((0..CHILDREN).filter(is_entered), reversed, |child| {
+            found = match head.volume.height {
+                1 => visit(OldChapter::new(self, Arc::clone(head), child)),
+                _ => (self.child_head(head, child))
+                    .and_then(|child| self.enter(&child, (rows, reversed), select, visit)),
+            };
+            stop_if(found.is_some())
+        });
+        found
+    }
+
+    fn chapter_at(&self, ordinal: usize) -> Option<OldChapter<'_>> {
+        let first = ordinal << self.row_bits;
+        let visit = &mut |chapter: OldChapter<'_>| Some((chapter.head, chapter.child));
+        let (head, child) = self.descend((&(first..first + 1), false), &|_| u8::MAX, visit)?;
+        Some(OldChapter::new(self, head, child))
+    }
+
+    /// Returns the chapter that holds a row.
+    pub(crate) fn home(&self, row: usize) -> Option<OldChapter<'_>> {
+        self.chapter_at(row >> self.row_bits)
+    }
+
+    /// Returns the number and the content of the row among `rows` that has this id.
+    pub(crate) fn find_id(&self, id: u128, rows: Range<usize>) -> Option<(usize, EventRow)> {
+        let select = |head: &Head| {
+            let (volume, summary) = (head.volume, &head.summary);
+            let key = table::id_key(id, summary.seed.get());
+            let listed = summary.listed.contains(id);
+            let listed = listed.then(|| self.probe(volume, summary, Table::Ids, key));
+            head.bands_around(id) | listed.unwrap_or(0)
+        };
+        let found = self.descend((&rows, true), &select, &mut |chapter| chapter.find_id(id));
+        found.filter(|(row, _)| rows.contains(row))
+    }
+
+    /// Returns the first chapter in `rows`, forwards or backwards, that may have a key of each list.
+    /// `are_common` says that the keys are ledgers, codes and sizes of amounts.
+    pub(crate) fn first_with(
+        &self,
+        (rows, reversed): (Range<usize>, bool),
+        conditions: &[Vec<Key>],
+        are_common: bool,
+    ) -> Option<OldChapter<'_>> {
+        let select = |head: &Head| {
+            let (volume, summary) = (head.volume, &head.summary);
+            if are_common && summary.has_common_values == 0 {
+                return u8::MAX;
+            }
+            let probe =
+                |key: &Key| self.probe(volume, summary, Table::Fields, table::field_key(*key));
+            let any = |keys: &Vec<Key>| keys.iter().fold(0, |any, key| any | probe(key));
+            conditions.iter().fold(u8::MAX, |all, keys| all & any(keys))
+        };
+        let visit = &mut |chapter: OldChapter<'_>| Some((chapter.head, chapter.child));
+        let (head, child) = self.descend((&rows, reversed), &select, visit)?;
+        Some(OldChapter::new(self, head, child))
+    }
+
+    /// Returns the number of the first row before `end` whose timestamp is at least `moment`.
+    pub(crate) fn first_since(&self, moment: u64, end: usize) -> Option<usize> {
+        if moment <= 1 {
+            return Some(0);
+        }
+        let select = |head: &Head| {
+            let child = (0..CHILDREN).find(|child| head.timestamp_last(*child) >= moment);
+            child.map_or(0, |child| 1 << child)
+        };
+        let visit = &mut |chapter: OldChapter<'_>| Some(chapter.first_since(moment));
+        self.descend((&(0..end), false), &select, visit)
+    }
+
+    /// Returns the row among `rows` that has posted, voided or expired this pending transfer.
+    pub(crate) fn ending(&self, pending: &Transfer, rows: Range<usize>) -> Option<EventRow> {
+        let select = |head: &Head| {
+            let key = table::ending_key(pending.id.get(), head.summary.seed.get());
+            self.probe(head.volume, &head.summary, Table::Fields, key)
+        };
+        let account = Key::new(Field::Account, pending.debit_account_id.get());
+        self.descend((&rows, false), &select, &mut |chapter| {
+            let mut candidates = chapter.rows_with(account, rows.clone()).into_iter();
+            candidates.find_map(|row| {
+                let event = chapter.row(row).filter(ends_pending)?;
+                (event.fields().pending_id == pending.id).then_some(event)
+            })
+        })
+    }
+}
+
+/// Returns whether the row posts, voids or expires the pending transfer in its `pending_id`.
+pub(super) fn ends_pending(row: &EventRow) -> bool {
+    match row.kind() {
+        RowKind::Transfer => row.has(TransferFlags::RESOLVING),
+        RowKind::Expiry => true,
+        RowKind::Spent => false,
+    }
+}
+
+const fn stop_if(is_done: bool) -> ControlFlow<()> {
+    match is_done {
+        true => ControlFlow::Break(()),
+        false => ControlFlow::Continue(()),
+    }
+}

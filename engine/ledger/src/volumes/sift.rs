@@ -1,0 +1,158 @@
+//! Checks many ids against the roots at once, which is all that a new random id costs.
+//!
+//! The filter spares most ids the roots that it covers. The others are handled in the order of their keys, so that neighbours share a piece, and in groups
+//! whose slots are prefetched together.
+
+use std::sync::Arc;
+
+use crate::memory::prefetch::prefetch;
+use crate::records::mutants::{Mutant, is_planted};
+use crate::volumes::head::{Head, IdRange};
+use crate::volumes::making::Shared;
+use crate::volumes::names::Table;
+use crate::volumes::pages::Page;
+use crate::volumes::reader::Reader;
+use crate::volumes::table::{self, SLOT_BYTES, SLOTS};
+
+/// The number of ids whose slots are prefetched together.
+const TOGETHER: usize = 64;
+
+/// The result of sifting one id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Verdict {
+    /// No volume has the id.
+    Absent,
+    /// A page was missed, so the id must be sifted again.
+    Unknown,
+    /// A volume may have the id.
+    Maybe,
+}
+
+/// An id that is being sifted.
+struct Candidate {
+    key: u64,
+    /// The id's position in the caller's list.
+    place: u32,
+    verdict: Verdict,
+    is_suspect: bool,
+}
+
+impl Reader {
+    /// Returns a verdict for each id. Each comes with the number of the first row that matters, and
+    /// no row from `end` on does.
+    pub(crate) fn sift(&self, ids: &[(u128, usize)], end: usize) -> Vec<Verdict> {
+        let skipped = usize::from(is_planted(Mutant::RootSkipped) && self.roots.len() > 1);
+        let roots = &self.roots[skipped..];
+        let seed = roots.first().map_or(0, |root| root.summary.seed.get());
+        let joined = |all: IdRange, root: &Arc<Head>| all.joined(root.summary.band);
+        let band = roots.iter().fold(IdRange::EMPTY, joined);
+        let from = ids.iter().map(|(_, from)| *from).min().unwrap_or(0);
+        let matters = |root: &&Arc<Head>| {
+            let rows = self.rows_of(root.volume);
+            root.summary.tables[0].entries > 0 && from < rows.end && rows.start < end
+        };
+        let lists = Vec::from_iter(roots.iter().filter(matters));
+        let mut verdicts = vec![Verdict::Absent; ids.len()];
+        let mut candidates = Vec::new();
+        for (place, &(id, _)) in (0..).zip(ids) {
+            if band.contains(id) && roots.iter().any(|root| root.summary.band.contains(id)) {
+                verdicts[place as usize] = Verdict::Maybe;
+            } else if lists.iter().any(|root| root.summary.listed.contains(id)) {
+                verdicts[place as usize] = Verdict::Unknown;
+                let (key, verdict) = (table::id_key(id, seed), Verdict::Absent);
+                candidates.push(Candidate {
+                    key,
+                    place,
+                    verdict,
+                    is_suspect: false,
+                });
+            }
+        }
+        let (suspects, covered) = self.take_suspects(&mut candidates);
+        let later = lists.partition_point(|root| root.volume.chapters().end <= covered);
+        self.sift_all(suspects, &lists, &mut verdicts);
+        self.sift_all(candidates, &lists[later..], &mut verdicts);
+        verdicts
+    }
+
+    /// Removes and returns the candidates that the filter may have, and the chapters that it covers.
+    fn take_suspects(&self, candidates: &mut Vec<Candidate>) -> (Vec<Candidate>, u64) {
+        let Some(filter) = self.filter.as_ref().map(Shared::lock) else {
+            return (Vec::new(), 0);
+        };
+        for group in candidates.chunks_mut(TOGETHER) {
+            group.iter().for_each(|one| filter.prefetch(one.key));
+            for one in group {
+                one.is_suspect = filter.may_have(one.key);
+            }
+        }
+        let suspects = Vec::from_iter(candidates.extract_if(.., |one| one.is_suspect));
+        self.hits.update(|hits| hits + candidates.len() as u64);
+        (suspects, filter.chapters)
+    }
+
+    fn sift_all(
+        &self,
+        mut candidates: Vec<Candidate>,
+        roots: &[&Arc<Head>],
+        verdicts: &mut [Verdict],
+    ) {
+        if !roots.is_empty() {
+            candidates.sort_unstable_by_key(|candidate| candidate.key);
+        }
+        for group in candidates.chunks_mut(TOGETHER) {
+            if !roots.is_empty() && self.is_saturated() {
+                break;
+            }
+            roots.iter().for_each(|root| self.sift_group(root, group));
+            for candidate in group {
+                verdicts[candidate.place as usize] = candidate.verdict;
+            }
+        }
+    }
+
+    fn sift_group(&self, root: &Head, group: &mut [Candidate]) {
+        let layout = root.summary.layout(Table::Ids);
+        // The bits of the candidates whose slots are not cached, or are on a later page.
+        let mut left = 0_u64;
+        let cache = self.cache.lock();
+        let mut places: [(Option<&Page>, usize); TOGETHER] = [(None, 0); TOGETHER];
+        let mut open = (u64::MAX, None);
+        for (candidate, place) in group.iter().zip(&mut places) {
+            let (piece, slot) = layout.place(candidate.key);
+            if piece != open.0 {
+                open = (
+                    piece,
+                    cache.get((self.owner, root.volume.piece_file(Table::Ids, piece))),
+                );
+            }
+            *place = (
+                open.1.and_then(|file| file.page(slot / SLOTS)),
+                slot % SLOTS,
+            );
+            if let Some(page) = place.0 {
+                prefetch(&page[place.1 * SLOT_BYTES]);
+                prefetch(&page[(place.1 + 8).min(SLOTS) * SLOT_BYTES]);
+            }
+        }
+        for (at, (candidate, (page, slot))) in group.iter_mut().zip(places).enumerate() {
+            match page.and_then(|page| table::search(page, slot, candidate.key)) {
+                Some(0) => {}
+                Some(_) => candidate.verdict = Verdict::Maybe,
+                None => left |= 1 << at,
+            }
+        }
+        drop(cache);
+        let served = group.len() as u64 - u64::from(left.count_ones());
+        self.hits.update(|hits| hits + served);
+        while left != 0 {
+            let (candidate, misses) = (&mut group[left.trailing_zeros() as usize], self.misses());
+            left &= left - 1;
+            if self.probe(root.volume, &root.summary, Table::Ids, candidate.key) != 0 {
+                candidate.verdict = Verdict::Maybe;
+            } else if self.misses() != misses {
+                candidate.verdict = candidate.verdict.max(Verdict::Unknown);
+            }
+        }
+    }
+}

@@ -1,0 +1,311 @@
+//! A replica with a horizon, together with the disk, the store and the log that its shard would have.
+//!
+//! It gets the same commands as a ledger that keeps everything in memory, and must answer like it.
+//! A command is applied some time after its recall, as on a leader with entries in flight.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use ledger::PageCache;
+use ledger::ledger::Ledger;
+use ledger::limits::Limits;
+use raft::ids::Index;
+use raft::old_history::{
+    Conditions, FileAnswer, FileError, FileOrder, OldHistory, Recall, Report, Source, Wait,
+};
+use raft::state_machine::{Command, QueryProgress, QuerySlice, StateMachine};
+use rand_chacha::ChaCha8Rng;
+use rand_core::{RngCore, SeedableRng};
+
+/// The number of rounds of background work after which something that waits counts as stuck.
+const ROUNDS_MAX: usize = 100_000;
+
+/// An entry of the log.
+struct Entry {
+    level: u8,
+    time: u64,
+    operation: u8,
+    payload: Vec<u8>,
+}
+
+/// A request was refused, because the old history that it needs is out of reach.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Busy;
+
+pub(crate) struct Aged {
+    pub(crate) ledger: Ledger,
+    /// The ledger that keeps everything in memory.
+    plain: Ledger,
+    limits: Limits,
+    cache: PageCache,
+    dice: ChaCha8Rng,
+    /// The entries that were proposed and not applied yet.
+    log: VecDeque<Entry>,
+    pub(crate) level: u8,
+    pub(crate) conditions: Conditions,
+    pub(crate) disk: BTreeMap<u64, Vec<u8>>,
+    pub(crate) store: BTreeMap<u64, Vec<u8>>,
+    pub(crate) is_store_away: bool,
+    pub(crate) store_reads: usize,
+    /// The number of recall entries that were proposed.
+    pub(crate) recalls: usize,
+    orders: Vec<(u64, u64, FileOrder)>,
+}
+
+impl Aged {
+    /// Creates a replica with a store, which keeps this many bytes of old history on its disk.
+    pub(crate) fn new(limits: Limits, seed: u64, cache_bytes: usize, disk: Option<u64>) -> Self {
+        let (cache, mut conditions) = (PageCache::of_exactly(cache_bytes), Conditions::default());
+        (conditions.has_store, conditions.may_upload) = (true, true);
+        conditions.disk_bytes_max = disk;
+        let mut ledger = Ledger::new(limits).expect("the limits are sound");
+        ledger.read_through(cache.clone());
+        let chapter_rows = 0;
+        Self {
+            ledger,
+            plain: Ledger::new(Limits {
+                chapter_rows,
+                ..limits
+            })
+            .expect("the limits are sound"),
+            limits,
+            cache,
+            dice: ChaCha8Rng::seed_from_u64(seed),
+            log: VecDeque::new(),
+            level: ledger::limits::HORIZON_LEVEL,
+            conditions,
+            disk: BTreeMap::new(),
+            store: BTreeMap::new(),
+            is_store_away: false,
+            store_reads: 0,
+            recalls: 0,
+            orders: Vec::new(),
+        }
+    }
+
+    fn below(&mut self, bound: u64) -> usize {
+        (self.dice.next_u64() % bound) as usize
+    }
+
+    pub(crate) fn report(&self) -> Report {
+        self.ledger.report()
+    }
+
+    fn append(&mut self, time: u64, (operation, payload): (u8, Vec<u8>)) {
+        self.ledger.expect(operation, &payload);
+        self.log.push_back(Entry {
+            level: self.level,
+            time,
+            operation,
+            payload,
+        });
+    }
+
+    /// Proposes a command after its recall, and then does a random amount of other work.
+    pub(crate) fn propose(&mut self, time: u64, operation: u8, payload: &[u8]) -> Result<(), Busy> {
+        self.resume(time, (operation, payload), None)
+    }
+
+    /// Proposes a command whose recall has already made this progress.
+    pub(crate) fn resume(
+        &mut self,
+        time: u64,
+        (operation, payload): (u8, &[u8]),
+        mut progress: QueryProgress,
+    ) -> Result<(), Busy> {
+        let entries = (0..ROUNDS_MAX).find_map(|_| {
+            match self.ledger.wait_of(&progress) {
+                Wait::Failed => return Some(Err(Busy)),
+                Wait::Disk | Wait::Remote => {}
+                _ => match self.ledger.recall(operation, payload, &mut progress) {
+                    Recall::Ready(entries) => return Some(Ok(entries)),
+                    Recall::Busy => return Some(Err(Busy)),
+                    _ => {}
+                },
+            }
+            self.work(time);
+            None
+        });
+        for entry in entries.expect("a recall ends")? {
+            self.recalls += 1;
+            self.append(time, entry);
+        }
+        self.append(time, (operation, payload.to_vec()));
+        (0..self.below(8)).for_each(|_| self.work(time));
+        if self.below(150) == 0 {
+            self.restart();
+        }
+        Ok(())
+    }
+
+    /// Does one round of everything that a shard does in the background.
+    fn work(&mut self, time: u64) {
+        if self.below(3) == 0 {
+            self.apply_next();
+        }
+        if let Some(number) = self.ledger.due_chapter() {
+            let mut bytes = Vec::new();
+            while !self.ledger.next_chapter_piece(1 << 20, &mut bytes) {}
+            self.disk.insert(number, bytes.clone());
+            let attached = self.ledger.attach_chapter(number, Arc::new(bytes));
+            attached.expect("the ledger knows its own chapter");
+        }
+        self.conditions.now += 1_000_000;
+        let Some(old) = self.ledger.old_history_mut() else {
+            return;
+        };
+        self.conditions.needed_chapter = old.first_chapter();
+        let orders = std::mem::take(&mut self.orders);
+        let due = old.due_horizon();
+        for (token, file, order) in orders {
+            let answer = self.carry_out(file, order);
+            self.ledger.answer(token, answer);
+        }
+        self.ledger.advance(&self.conditions, &mut self.orders);
+        if let Some(entry) = due.filter(|due| self.log.iter().all(|it| it.operation != due.0)) {
+            self.append(time, entry);
+        }
+    }
+
+    fn apply_next(&mut self) {
+        let Some(entry) = self.log.pop_front() else {
+            return;
+        };
+        let command = Command {
+            index: Index(1),
+            time: entry.time,
+            operation: entry.operation,
+            payload: &entry.payload,
+        };
+        let [own, plain] = [&mut self.ledger, &mut self.plain].map(|ledger| {
+            let mut reply = Vec::new();
+            ledger.raise(entry.level);
+            ledger.apply(command, &mut reply);
+            (reply, ledger.digest())
+        });
+        assert_eq!(own, plain, "operation {}", entry.operation);
+    }
+
+    fn carry_out(&mut self, file: u64, order: FileOrder) -> FileAnswer {
+        match order {
+            FileOrder::Read {
+                source,
+                offset,
+                bytes,
+            } => {
+                let is_local = source == Source::Disk;
+                self.store_reads += usize::from(!is_local);
+                if !is_local && self.is_store_away {
+                    return Err(FileError::Failed);
+                }
+                let files = if is_local { &self.disk } else { &self.store };
+                let whole = files.get(&file).ok_or(FileError::Missing)?;
+                let rest = whole.get(offset as usize..).unwrap_or_default();
+                return Ok(rest[..bytes.min(rest.len())].to_vec());
+            }
+            FileOrder::Write(mut work) => {
+                let mut bytes = Vec::new();
+                while !work.next_piece(10_000, &mut bytes) {}
+                self.disk.insert(file, bytes);
+            }
+            FileOrder::Remove => _ = self.disk.remove(&file),
+            FileOrder::Upload(pieces) if !self.is_store_away => {
+                let bytes = pieces.concat();
+                let stored = self.store.entry(file).or_insert_with(|| bytes.clone());
+                assert!(*stored == bytes, "file {file} has two contents");
+            }
+            _ => return Err(FileError::Failed),
+        }
+        Ok(Vec::new())
+    }
+
+    /// Replaces the ledger by one that is restored from its snapshot, and returns the snapshot's size.
+    pub(crate) fn restart(&mut self) -> usize {
+        let (mut snapshot, chapters) = (Vec::new(), self.needed_chapters());
+        assert!(self.ledger.begin_snapshot());
+        while !self.ledger.next_snapshot_piece(5_000, &mut snapshot) {}
+        self.ledger = Ledger::new(self.limits).expect("the limits are sound");
+        self.ledger.read_through(self.cache.clone());
+        self.ledger.begin_restore();
+        (self.ledger.restore_piece(&snapshot)).expect("the snapshot is whole");
+        for number in chapters {
+            let bytes = Arc::new(self.disk[&number].clone());
+            (self.ledger.attach_chapter(number, bytes)).expect("the chapter is whole");
+        }
+        self.ledger.end_restore().expect("nothing is missing");
+        self.ledger.raise(self.plain.level());
+        assert_eq!(self.ledger.audit(), self.plain.audit());
+        self.orders.clear();
+        for entry in &self.log {
+            self.ledger.expect(entry.operation, &entry.payload);
+        }
+        snapshot.len()
+    }
+
+    /// Returns the numbers of the chapters that a snapshot would need.
+    pub(crate) fn needed_chapters(&self) -> std::ops::Range<u64> {
+        self.ledger.first_chapter()..self.ledger.chapters()
+    }
+
+    /// Applies the whole log, and works until nothing has been written or removed for a long time.
+    pub(crate) fn settle(&mut self) {
+        let mut quiet = 0;
+        while quiet < 30 {
+            let before = (self.report(), self.store.len());
+            self.conditions.now += 200_000_000;
+            self.work(0);
+            let is_busy = !self.log.is_empty() || !self.orders.is_empty() && !self.is_store_away;
+            let is_same = before == (self.report(), self.store.len());
+            quiet = if is_busy || !is_same { 0 } else { quiet + 1 };
+        }
+    }
+
+    /// Lets the scrub run for some minutes.
+    pub(crate) fn scrub(&mut self) {
+        self.conditions.scrub_bytes_per_second = u64::MAX;
+        for _ in 0..3_000 {
+            self.conditions.now += 100_000_000;
+            self.work(0);
+        }
+    }
+
+    /// Checks that a read in random slices gets the reply of the plain ledger, and returns its size.
+    pub(crate) fn ask(&mut self, operation: u8, body: &[u8]) -> Result<usize, Busy> {
+        while !self.log.is_empty() {
+            self.apply_next();
+        }
+        let mut expected = Vec::new();
+        self.plain.query(operation, body, &mut expected);
+        let reply = self.read(operation, body)?;
+        assert!(reply == expected, "operation {operation} of {body:?}");
+        Ok(reply.len())
+    }
+
+    pub(crate) fn read(&mut self, operation: u8, body: &[u8]) -> Result<Vec<u8>, Busy> {
+        let (mut progress, mut reply) = (None, Vec::new());
+        for _ in 0..ROUNDS_MAX {
+            let mut steps = self.below(300);
+            let spend = &mut |_| {
+                steps = steps.saturating_sub(1);
+                steps > 0
+            };
+            let slice = QuerySlice::new(
+                Index(1),
+                (operation, body),
+                &mut progress,
+                &mut reply,
+                spend,
+            );
+            if self.ledger.query_slice(slice).is_some() {
+                return Ok(reply);
+            }
+            while self.ledger.wait_of(&progress).is_for_pages() {
+                self.work(0);
+            }
+            if self.ledger.wait_of(&progress) == Wait::Failed {
+                return Err(Busy);
+            }
+        }
+        panic!("operation {operation} does not end");
+    }
+}

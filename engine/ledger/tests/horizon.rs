@@ -1,0 +1,320 @@
+//! Tests that history below the horizon changes no answer, and needs bounded room.
+
+use ledger::instruction::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS, LOOKUP_TRANSFERS};
+use ledger::limits::{HORIZON_LEVEL, Limits, SPARSE_LEVEL};
+use raft::old_history::INDEX_FILES;
+use raft::state_machine::StateMachine;
+use zerocopy::IntoBytes;
+
+use crate::aged::{Aged, Busy};
+use crate::history::{LIMITS, Past, scattered};
+use crate::script::transfer;
+
+/// The rows of a volume of height 1.
+const VOLUME: u64 = 8 * LIMITS.chapter_rows as u64;
+
+const MIB: usize = 1 << 20;
+
+/// A replica, the generator of its transfers, and all requests that it has got.
+struct Life {
+    aged: Aged,
+    past: Past,
+    time: u64,
+    sent: Vec<Vec<u8>>,
+}
+
+impl Life {
+    fn new(ids: fn(u128) -> u128, cache_bytes: usize, disk: Option<u64>) -> Self {
+        Self::at_level(HORIZON_LEVEL, Aged::new(LIMITS, 1, cache_bytes, disk), ids)
+    }
+
+    fn at_level(level: u8, mut aged: Aged, ids: fn(u128) -> u128) -> Self {
+        let (mut past, time) = (Past::new(1, false), 1_000_000_000);
+        (past.ids, aged.level) = (ids, level);
+        (aged.propose(time, CREATE_ACCOUNTS, &Past::accounts())).expect("the store is there");
+        let sent = Vec::new();
+        Self {
+            aged,
+            past,
+            time,
+            sent,
+        }
+    }
+
+    fn send(&mut self, body: &[u8]) -> Result<(), Busy> {
+        self.time += 10_000_000;
+        self.aged.propose(self.time, CREATE_TRANSFERS, body)
+    }
+
+    /// Sends new transfers until there are this many, and repeats and reads old ones in between.
+    fn live(&mut self, transfers: u128) {
+        while self.past.next < transfers {
+            let count = 1 + self.past.below(30) as usize;
+            let body = self.past.transfers(count);
+            self.send(&body).expect("the store is there");
+            self.sent.push(body);
+            if self.past.below(10) == 0 {
+                let old = self.past.below(self.sent.len() as u64) as usize;
+                self.send(&self.sent[old].clone())
+                    .expect("the store is there");
+            }
+            if self.past.below(60) == 0 {
+                self.ask(1);
+            }
+        }
+        self.aged.settle();
+    }
+
+    /// Makes random reads of every kind, and returns the total size of their replies.
+    fn ask(&mut self, times: usize) -> usize {
+        let reads = (0..times).flat_map(|_| self.past.reads(self.time));
+        let reads = Vec::from_iter(reads).into_iter();
+        reads
+            .map(|(operation, body)| self.aged.ask(operation, &body).expect("the store is there"))
+            .sum()
+    }
+
+    fn look_up(&mut self, nth: u128) -> Result<usize, Busy> {
+        let id = (self.past.ids)(nth);
+        self.aged.ask(LOOKUP_TRANSFERS, &id.to_le_bytes())
+    }
+}
+
+const fn rising(nth: u128) -> u128 {
+    nth
+}
+
+const fn rising_with_strays(nth: u128) -> u128 {
+    match nth % 97 {
+        0 => scattered(nth),
+        _ => 1 << 80 | nth << 20,
+    }
+}
+
+/// The history has volumes of three heights, and the disk keeps only what it must.
+#[test]
+fn answers_reach_back_to_the_first_row_and_the_disk_stays_small() {
+    for ids in [rising, scattered, rising_with_strays] {
+        let mut life = Life::new(ids, MIB, Some(0));
+        life.live(11_000);
+        let report = life.aged.report();
+        assert!(report.horizon > 64 * VOLUME && report.rows - report.horizon < 3 * VOLUME);
+        assert!(report.chapters_mapped <= 24, "{report:?}");
+        assert_eq!(report.rows_elsewhere, report.horizon);
+        let chapters = life.aged.disk.range(..INDEX_FILES).count();
+        assert!(chapters <= 24 && life.aged.disk.len() < 200, "{chapters}");
+        assert!(life.ask(40) > 100_000 && life.aged.recalls > 50);
+        assert!(life.aged.report().cache_bytes <= MIB as u64);
+    }
+}
+
+#[test]
+fn only_ids_that_do_not_rise_get_entries() {
+    let entries = |ids| {
+        let limits = Limits {
+            chapter_rows: 256,
+            ..LIMITS
+        };
+        let mut life = Life::at_level(HORIZON_LEVEL, Aged::new(limits, 1, 8 * MIB, None), ids);
+        life.live(9_000);
+        let report = life.aged.report();
+        (report.random_ids, report.rows_indexed)
+    };
+    assert_eq!(entries(rising), (0, 8_192));
+    assert!(matches!(entries(rising_with_strays), (70..90, 8_192)));
+    assert!(matches!(entries(scattered), (7_500.., 8_192)));
+}
+
+#[test]
+fn a_start_directly_after_an_eviction_needs_no_store_for_new_payments() {
+    let mut life = Life::new(scattered, MIB, Some(0));
+    let (mut new, mut files, mut starts) = (transfer("transfer 0 1->2 1"), 0, 0);
+    for nth in 1..=30 * u128::from(VOLUME) {
+        let before = std::mem::replace(&mut files, life.aged.disk.range(INDEX_FILES..).count());
+        if files < before {
+            starts += 1;
+            life.aged.is_store_away = true;
+            life.aged.restart();
+        }
+        new.id = scattered(nth).into();
+        assert_eq!(life.send(new.as_bytes()), Ok(()), "transfer {nth}");
+        life.aged.is_store_away = false;
+    }
+    life.aged.settle();
+    assert!(starts > 10 && life.aged.report().rows_elsewhere > 24 * VOLUME);
+}
+
+/// The twin ledger answers that the pending transfer is already voided.
+#[test]
+fn a_long_recall_finds_an_outcome_that_passed_the_horizon_meanwhile() {
+    let mut life = Life::new(rising, MIB, Some(0));
+    life.send(transfer("transfer 1000000 1->2 9 pending").as_bytes())
+        .unwrap();
+    life.live(1_000);
+    let [mut post, mut void] = [
+        "transfer 1000001 1->2 9 post",
+        "transfer 1000002 1->2 9 void",
+    ]
+    .map(transfer);
+    (post.pending_id, void.pending_id) = (1_000_000.into(), 1_000_000.into());
+    let (write, mut progress) = ((CREATE_TRANSFERS, post.as_bytes()), None);
+    life.aged.ledger.recall(write.0, write.1, &mut progress);
+    assert!(progress.is_some());
+    life.send(void.as_bytes()).unwrap();
+    life.live(2_000);
+    life.aged.resume(life.time + 1, write, progress).unwrap();
+    life.aged.settle();
+}
+
+#[test]
+fn while_the_store_is_away_only_requests_for_old_rows_are_refused() {
+    for ids in [rising, scattered] {
+        let mut life = Life::new(ids, MIB, Some(0));
+        let pending = transfer("transfer 0 1->2 9 pending");
+        let pending = ledger::transfer::Transfer {
+            id: ids(1).into(),
+            ..pending
+        };
+        life.past.next = 1;
+        life.send(pending.as_bytes()).unwrap();
+        life.live(2_000);
+        life.aged.restart();
+        life.aged.is_store_away = true;
+        let mut new = transfer("transfer 0 1->2 1");
+        for nth in 2_100..4_000 {
+            new.id = ids(nth).into();
+            life.send(new.as_bytes()).unwrap();
+        }
+        let mut post = transfer("transfer 0 1->2 9 post");
+        (post.id, post.pending_id) = (ids(4_000).into(), pending.id);
+        life.send(post.as_bytes()).unwrap();
+        assert_eq!(life.look_up(4_000), Ok(128));
+        assert_eq!(life.send(&life.sent[3].clone()), Err(Busy));
+        assert_eq!(life.look_up(1), Err(Busy));
+        life.aged.settle();
+        assert!(life.aged.report().rows_elsewhere <= 2_100);
+
+        life.aged.is_store_away = false;
+        life.aged.settle();
+        assert_eq!(life.look_up(1), Ok(128));
+        assert_eq!(
+            life.aged.report().rows_elsewhere,
+            life.aged.report().horizon
+        );
+    }
+}
+
+#[test]
+fn a_replica_with_only_a_snapshot_answers_at_once_and_then_fills_its_disk() {
+    let mut life = Life::new(scattered, MIB, None);
+    life.live(3_000);
+    let (whole, needed) = (life.aged.disk.clone(), life.aged.needed_chapters());
+    life.aged.disk.retain(|file, _| needed.contains(file));
+    life.aged.restart();
+    assert_eq!(life.look_up(1), Ok(128));
+    life.aged.settle();
+    assert!(life.aged.report().is_complete);
+    life.aged.is_store_away = true;
+    assert!(life.ask(10) > 10_000);
+    for (file, bytes) in whole.range(..INDEX_FILES) {
+        assert!(life.aged.disk[file] == *bytes, "chapter {file}");
+    }
+}
+
+#[test]
+fn damaged_files_are_never_believed_and_are_replaced() {
+    let mut life = Life::new(scattered, MIB, None);
+    life.live(1_600);
+    let (whole, needed) = (life.aged.disk.clone(), life.aged.needed_chapters());
+    let old = life
+        .aged
+        .disk
+        .iter_mut()
+        .filter(|(file, _)| !needed.contains(file));
+    for (file, bytes) in old.filter(|(_, bytes)| !bytes.is_empty()) {
+        let at = *file as usize % 997 * 7 % bytes.len();
+        bytes[at] ^= 4;
+    }
+    life.aged.restart();
+    assert!(life.ask(10) > 10_000);
+    life.aged.scrub();
+    for (file, bytes) in life
+        .aged
+        .store
+        .iter()
+        .filter(|(file, _)| !needed.contains(file))
+    {
+        assert!(
+            life.aged.disk[file] == *bytes && whole[file] == *bytes,
+            "file {file}"
+        );
+    }
+}
+
+#[test]
+fn lost_indexes_are_made_again_from_the_chapters() {
+    let mut life = Life::new(scattered, MIB, None);
+    life.aged.conditions.has_store = false;
+    life.live(1_600);
+    let whole = life.aged.disk.clone();
+    life.aged.disk.retain(|file, _| *file < INDEX_FILES);
+    life.aged.restart();
+    life.aged.settle();
+    assert!(life.ask(10) > 10_000);
+    assert!(
+        life.aged
+            .disk
+            .range(INDEX_FILES + 1..)
+            .eq(whole.range(INDEX_FILES + 1..))
+    );
+}
+
+/// The older levels write index chapters between the others, and pack their rows differently.
+#[test]
+fn a_ledger_of_an_older_version_gets_a_horizon_after_its_upgrade() {
+    for (level, ids) in [(0, rising as fn(_) -> _), (SPARSE_LEVEL, scattered)] {
+        let mut life = Life::at_level(level, Aged::new(LIMITS, 2, MIB, Some(0)), ids);
+        life.live(2_500);
+        assert_eq!(life.aged.report().horizon, 0);
+        life.aged.level = HORIZON_LEVEL;
+        life.live(4_500);
+        let report = life.aged.report();
+        assert!(
+            report.rows_elsewhere > 4_000 && report.chapters_mapped <= 24,
+            "{report:?}"
+        );
+        assert!(life.ask(20) > 50_000);
+    }
+}
+
+#[test]
+fn a_snapshot_does_not_grow_with_the_reservations_that_have_ended() {
+    let mut life = Life::new(rising, MIB, Some(0));
+    let mut size_after = |pairs: std::ops::Range<u128>| {
+        for id in pairs.map(|pair| 2 * pair) {
+            let pending = transfer(&format!("transfer {id} 1->2 1 pending"));
+            let post = transfer(&format!("transfer {} 1->2 1 post pending_id={id}", id + 1));
+            life.send([pending, post].as_bytes()).unwrap();
+        }
+        life.aged.settle();
+        life.aged.restart()
+    };
+    let early = size_after(1..1_024);
+    assert!(size_after(1_024..8_192) <= early + 100);
+}
+
+#[test]
+fn an_old_lookup_takes_a_few_reads_from_the_store() {
+    let mut life = Life::new(scattered, 8 * MIB, Some(0));
+    life.live(9_000);
+    life.aged.restart();
+    life.aged.settle();
+    let before = life.aged.store_reads;
+    assert_eq!(life.look_up(1), Ok(128));
+    // A head and a page of ids for each of the two lower heights, and the chapter.
+    assert!(
+        life.aged.store_reads - before <= 5,
+        "{}",
+        life.aged.store_reads - before
+    );
+}

@@ -1,0 +1,216 @@
+//! The interface through which a state machine keeps its old history outside of memory.
+//!
+//! *Old history* is the part of the state below the *horizon*, which a log entry moves. Applying an
+//! entry never reads it. The leader looks up what a request may need beforehand, and proposes the
+//! result as *recall* entries directly before the request.
+//!
+//! The state machine performs no I/O. It gives [`FileOrder`]s to its owner, which carries them out
+//! and returns the answers. A file is identified by a number. Those below [`INDEX_FILES`] are the
+//! numbers of chapters, and the others belong to files that the state machine derives from them.
+
+use core::fmt;
+
+use crate::state_machine::{ChapterWork, QueryProgress};
+
+/// The lowest number of a file that is not a chapter.
+pub const INDEX_FILES: u64 = 1 << 63;
+
+/// The most bytes that one [`FileOrder::Read`] asks of a peer. Other sources are asked for up to
+/// four times as many. No read crosses a multiple of its source's largest size.
+pub const PEER_READ_BYTES: usize = 256 << 10;
+
+/// A place from which a file can be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Source {
+    /// This node's disk.
+    Disk,
+    /// The cluster's object store.
+    Store,
+    /// An object store that the cluster used before, or from which it was restored.
+    PreviousStore,
+    /// The connected peer with this position, counted from 0.
+    Peer(usize),
+}
+
+/// Work that a state machine asks its owner to do with a file. Every order gets one answer.
+#[non_exhaustive]
+pub enum FileOrder {
+    /// Reads a part of a file. The answer has fewer bytes if the file ends earlier.
+    Read {
+        /// The place from which the file is read.
+        source: Source,
+        /// The position of the part in the file.
+        offset: u64,
+        /// The length of the part.
+        bytes: usize,
+    },
+    /// Produces the file and makes it durable on the disk. The work of a group's orders runs on
+    /// another thread, in the order in which they were given.
+    Write(Box<dyn ChapterWork>),
+    /// Removes the file from the disk, unless the group's snapshot needs it.
+    Remove,
+    /// Stores the file with these consecutive pieces in the object store, and reads it back.
+    Upload(Vec<Vec<u8>>),
+}
+
+impl fmt::Debug for FileOrder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Read {
+                source,
+                offset,
+                bytes,
+            } => write!(f, "Read({source:?}, {offset}, {bytes})"),
+            Self::Write(_) => f.write_str("Write"),
+            Self::Remove => f.write_str("Remove"),
+            Self::Upload(_) => f.write_str("Upload"),
+        }
+    }
+}
+
+/// The reason why an order was not carried out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum FileError {
+    /// The source has no intact file with this number.
+    Missing,
+    /// The source did not answer or could not do the work, so a later attempt may succeed.
+    Failed,
+}
+
+/// The answer to a [`FileOrder`]. Only a read returns bytes.
+pub type FileAnswer = Result<Vec<u8>, FileError>;
+
+/// The facts about a replica's surroundings that decide what happens to its old history.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Conditions {
+    /// The monotonic time in nanoseconds.
+    pub now: u64,
+    /// The number of connected peers.
+    pub peers: usize,
+    /// True if [`Source::Store`] exists.
+    pub has_store: bool,
+    /// True if [`Source::PreviousStore`] exists.
+    pub has_previous_store: bool,
+    /// True if this replica is the one that writes into the store.
+    pub may_upload: bool,
+    /// The bytes of old history that may stay on the disk once the store has them.
+    pub disk_bytes_max: Option<u64>,
+    /// The rate at which old history on the disk is verified. The value 0 turns that off.
+    pub scrub_bytes_per_second: u64,
+    /// The number of the first chapter that a snapshot on the disk still needs.
+    pub needed_chapter: u64,
+}
+
+/// The result of one step of [`crate::state_machine::StateMachine::recall`].
+#[derive(Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Recall {
+    /// The request may be proposed directly after entries with these operations and payloads,
+    /// provided that the horizon is not moved before. Usually there are none.
+    Ready(Vec<(u8, Vec<u8>)>),
+    /// The search is not finished, and [`OldHistory::wait_of`] says when to continue.
+    Unfinished,
+    /// The request must be refused as "busy".
+    Busy,
+}
+
+/// The reason why a read or a recall is unfinished.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Wait {
+    /// It can continue at once.
+    None,
+    /// It waits for this node's disk, and can continue after an answer to an order.
+    Disk,
+    /// It waits in the same way for a store or a peer, which may take long.
+    Remote,
+    /// The old history that it needs is out of reach at present.
+    Failed,
+}
+
+impl Wait {
+    /// Returns whether an answer to an order is outstanding.
+    #[must_use]
+    pub const fn is_for_pages(self) -> bool {
+        matches!(self, Self::Disk | Self::Remote)
+    }
+}
+
+/// Where a replica's history is, and what its readers have cost since the process started.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Report {
+    /// The number of all rows of the history.
+    pub rows: u64,
+    /// The number of the newest rows, which are only in memory and in the log.
+    pub rows_in_memory: u64,
+    /// The number of rows below the horizon.
+    pub horizon: u64,
+    /// The number of the oldest rows that this replica can search without mapping them.
+    pub rows_indexed: u64,
+    /// The number of the oldest rows that this replica knows to be in the store.
+    pub rows_stored: u64,
+    /// The number of the first chapter that is not among `rows_stored`.
+    pub chapters_stored: u64,
+    /// The number of rows below the horizon that are not on this node's disk.
+    pub rows_elsewhere: u64,
+    /// The number of chapters that are mapped into memory.
+    pub chapters_mapped: u64,
+    /// The bytes on the disk that count against [`Conditions::disk_bytes_max`].
+    pub disk_bytes: u64,
+    /// The number of ids below the horizon that did not rise, and therefore have index entries.
+    pub random_ids: u64,
+    /// The bytes in the page cache, which the groups of a core may share.
+    pub cache_bytes: u64,
+    /// The limit on `cache_bytes`.
+    pub cache_bytes_max: u64,
+    /// The number of accesses that the cache served.
+    pub cache_hits: u64,
+    /// The number of reads from the disk that the cache made.
+    pub disk_reads: u64,
+    /// The number of reads from a store or a peer that the cache made.
+    pub remote_reads: u64,
+    /// The bytes of `remote_reads`.
+    pub remote_bytes: u64,
+    /// The number of files on the disk that were found damaged or missing, and were replaced.
+    pub files_repaired: u64,
+    /// The number of a file of which no source has an intact copy.
+    pub lost_file: Option<u64>,
+    /// True while the indexes lag so far behind that their work should have priority.
+    pub is_late: bool,
+    /// True while some old history is neither on this node's disk nor known to be in the store, so
+    /// that the replica cannot take the place of another.
+    pub lacks_rows: bool,
+    /// True if the replica has indexed all of its old history, and its disk has what it should.
+    pub is_complete: bool,
+}
+
+/// The part of a state machine that manages its old history.
+pub trait OldHistory {
+    /// Continues the background work, and appends new orders, each with a token and a file. Call it
+    /// after answers, after a chapter was attached, after a read or a recall began to wait, and
+    /// several times a second.
+    fn advance(&mut self, conditions: &Conditions, orders: &mut Vec<(u64, u64, FileOrder)>);
+
+    /// Takes the answer to an order. Orders from before a restore must get none.
+    fn answer(&mut self, token: u64, answer: FileAnswer);
+
+    /// Returns the operation and the payload of an entry that would move the horizon now.
+    fn due_horizon(&self) -> Option<(u8, Vec<u8>)>;
+
+    /// Shows a leader's state machine a command that is in the log but is not applied yet, so that
+    /// recalls respect a horizon that it moves.
+    fn expect(&mut self, operation: u8, payload: &[u8]);
+
+    /// Returns why the read or the recall with this progress is unfinished.
+    fn wait_of(&self, progress: &QueryProgress) -> Wait;
+
+    /// Returns the number of the first chapter that a snapshot would need if it began now.
+    fn first_chapter(&self) -> u64;
+
+    /// Returns where the history is.
+    fn report(&self) -> Report;
+}

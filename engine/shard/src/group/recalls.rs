@@ -1,0 +1,86 @@
+//! The writes of a group that wait on its leader until the old rows that they may need are found.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use raft::ids::{Index, Term};
+use raft::state_machine::QueryProgress;
+
+use crate::group::replica::Request;
+use crate::limits;
+
+/// A write that waits for its recall.
+#[derive(Debug)]
+pub(crate) struct Parked {
+    pub(crate) request: Request,
+    /// Only the shard's thread uses it. The mutex keeps the public type `Replica` shareable.
+    pub(crate) progress: Mutex<QueryProgress>,
+    /// True if only an old row can keep the write from being refused for a full table.
+    pub(crate) was_refused: bool,
+}
+
+impl Parked {
+    pub(crate) fn progress(&self) -> MutexGuard<'_, QueryProgress> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The writes of one group that wait for their recalls, and its leader's knowledge of the horizon.
+#[derive(Debug, Default)]
+pub(crate) struct Recalls {
+    pub(crate) parked: VecDeque<Parked>,
+    pub(crate) bytes: usize,
+    /// The writes that were refused while they waited for a store or a peer, the oldest first.
+    pub(crate) deferred: VecDeque<Parked>,
+    /// The term and the number of restores in which the state machine was shown the log's tail.
+    pub(crate) shown: (Term, u64),
+    /// The term and the index of the entry with which this replica has last moved the horizon.
+    pub(crate) moved: (Term, Index),
+}
+
+impl Recalls {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.parked.is_empty()
+    }
+
+    /// Removes and returns all writes that wait.
+    pub(crate) fn take_all(&mut self) -> impl Iterator<Item = Request> + use<> {
+        (self.bytes, self.deferred) = (0, VecDeque::new());
+        std::mem::take(&mut self.parked)
+            .into_iter()
+            .map(|parked| parked.request)
+    }
+
+    pub(crate) fn has_one_of(&self, request: &Request) -> bool {
+        let client = |request: &Request| (request.connection, request.head.client);
+        self.parked
+            .iter()
+            .any(|parked| client(&parked.request) == client(request))
+    }
+
+    pub(crate) fn park(&mut self, parked: Parked) {
+        self.bytes += parked.request.payload.len();
+        self.parked.push_back(parked);
+    }
+
+    /// Keeps the search of a refused write, so that it advances from one attempt to the next.
+    pub(crate) fn defer(&mut self, parked: Parked) {
+        if self.deferred.len() == limits::DEFERRED_MAX {
+            self.deferred.pop_front();
+        }
+        self.deferred.push_back(parked);
+    }
+
+    /// Returns the search that an earlier attempt at the same write has left, if there is one.
+    #[inline]
+    pub(crate) fn resume(&mut self, request: &Request) -> QueryProgress {
+        let age = |old: &Request| request.stamps.received.since(old.stamps.received);
+        (self.deferred).retain(|old| age(&old.request) < limits::DEFERRED_NS);
+        let is_same = |Parked { request: old, .. }: &Parked| {
+            (old.head.operation, old.payload_crc) == (request.head.operation, request.payload_crc)
+                && old.payload == request.payload
+        };
+        let at = self.deferred.iter().position(is_same)?;
+        self.deferred.remove(at)?.progress().take()
+    }
+}

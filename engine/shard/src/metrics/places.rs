@@ -1,0 +1,94 @@
+//! The places at which the history of some groups is, and what reading it has cost.
+
+use raft::old_history::Report;
+use raft::state_machine::StateMachine;
+use serde::{Deserialize, Serialize};
+
+use crate::group::replica::Replica;
+
+macro_rules! places {
+    ($report:ident; $($(#[$doc:meta])* $name:ident = $value:expr,)*) => {
+        /// The totals of a core or of a node. A row is a transfer, an expiry or a used-up id.
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+        #[serde(default)]
+        #[non_exhaustive]
+        pub struct Places {
+            $($(#[$doc])* pub $name: u64,)*
+        }
+
+        impl Places {
+            fn of_group($report: Report) -> Self {
+                Self { $($name: $value,)* }
+            }
+
+            /// Returns the totals of both.
+            #[must_use]
+            pub const fn plus(self, other: Self) -> Self {
+                Self { $($name: self.$name + other.$name,)* }
+            }
+        }
+    };
+}
+
+places! { report;
+    /// The number of all rows.
+    rows = report.rows,
+    /// The number of the newest rows, which are in no chapter yet.
+    rows_in_memory = report.rows_in_memory,
+    /// The number of rows in chapters on this node's disk.
+    rows_on_disk = report.rows.saturating_sub(report.rows_in_memory + report.rows_elsewhere),
+    /// The number of rows whose chapters this node knows to be in the object store.
+    rows_stored = report.rows_stored,
+    /// The number of rows that are only in the store or on other nodes.
+    rows_elsewhere = report.rows_elsewhere,
+    /// The number of rows below the horizon.
+    rows_below_horizon = report.horizon,
+    /// The number of rows that this node's volumes cover.
+    rows_indexed = report.rows_indexed,
+    /// The number of chapters that are mapped into memory.
+    chapters_mapped = report.chapters_mapped,
+    /// The bytes of old history on the disk.
+    disk_bytes = report.disk_bytes,
+    /// The number of old ids that did not rise with time.
+    random_ids = report.random_ids,
+    /// The bytes in the cache of old history.
+    cache_bytes = report.cache_bytes,
+    /// The limit on `cache_bytes`.
+    cache_bytes_max = report.cache_bytes_max,
+    /// The number of accesses that the cache served.
+    cache_hits = report.cache_hits,
+    /// The number of reads from the disk that the cache made.
+    disk_reads = report.disk_reads,
+    /// The number of reads from a store or a peer that the cache made.
+    remote_reads = report.remote_reads,
+    /// The bytes of `remote_reads`.
+    remote_bytes = report.remote_bytes,
+    /// The number of files of old history that were replaced because they were damaged or missing.
+    files_repaired = report.files_repaired,
+    /// The number of groups that still index or fetch old history.
+    groups_incomplete = u64::from(!report.is_complete),
+}
+
+impl Places {
+    /// Returns the totals of the groups of one core.
+    pub(crate) fn of<M: StateMachine>(replicas: &[Replica<M>]) -> Self {
+        let reports = replicas
+            .iter()
+            .filter_map(|one| Some(one.machine.old_history()?.report()));
+        reports
+            .map(Self::of_group)
+            .fold(Self::default(), |sum, group| Self {
+                // The groups of a core share one cache.
+                cache_bytes: sum.cache_bytes.max(group.cache_bytes),
+                cache_bytes_max: sum.cache_bytes_max.max(group.cache_bytes_max),
+                ..sum.plus(group)
+            })
+    }
+
+    /// Returns the share of the accesses to old history that the cache served, if there were any.
+    #[must_use]
+    pub fn hit_ratio(&self) -> Option<f64> {
+        let accesses = self.cache_hits + self.disk_reads + self.remote_reads;
+        (accesses > 0).then(|| self.cache_hits as f64 / accesses as f64)
+    }
+}

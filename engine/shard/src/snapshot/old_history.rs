@@ -1,0 +1,329 @@
+//! Carries out the orders with which state machines manage their old history
+//! ([`raft::old_history`]), through the archive, the store client and the peers.
+//!
+//! - Every order gets one answer, unless its state machine was restored meanwhile.
+//! - The files are named like chapters. Each one that is written is retired at once, so that a start
+//!   lists none of them.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use net::fetch::{PartHead, PartStatus};
+use raft::effects::Role;
+use raft::ids::Time;
+use raft::old_history::{Conditions, FileAnswer, FileError, FileOrder, PEER_READ_BYTES, Source};
+use raft::state_machine::StateMachine;
+use wal::archive::{ArchiveError, FileKind, Name};
+
+use crate::context::{Context, Interfaces};
+use crate::group::chapter_list::ChapterList;
+use crate::group::manifest::chapter_name;
+use crate::group::replica::Replica;
+use crate::history::offload::Offloading;
+use crate::history::orders::Order;
+use crate::limits;
+use crate::peers::question::kind_number;
+use crate::turn::recall;
+
+/// The bit that marks the token of an archive read as belonging to old history.
+pub(crate) const READ_BIT: u64 = 1 << 57;
+
+const _: () = assert!(PEER_READ_BYTES <= limits::FETCH_PIECE_BYTES);
+
+/// The state machine that waits for an answer.
+#[derive(Clone, Copy)]
+struct Asker {
+    slot: u32,
+    /// The replica's number of restores when the order was given.
+    restores: u64,
+    /// The state machine's own token.
+    token: u64,
+}
+
+/// The orders of one shard's state machines that are in progress.
+#[derive(Default)]
+pub(crate) struct OldHistories {
+    /// The groups whose state machines may have new orders.
+    pub(crate) due: BTreeSet<u32>,
+    /// The groups whose indexes lag, so that the archive must hurry.
+    pub(crate) late: BTreeSet<u32>,
+    /// True if a replica may lack old history that the store does not have.
+    pub(crate) is_lacking: bool,
+    pub(crate) disk_bytes_max: Option<u64>,
+    scrub_bytes_per_second: u64,
+    askers: BTreeMap<u64, Asker>,
+    last_token: u64,
+    /// The reads that the archive has not accepted yet: token, file, offset and length.
+    reads: VecDeque<(u64, Name, u64, usize)>,
+    /// The token of each file that is being written, in the order of the orders.
+    writes: Vec<(Name, u64)>,
+    /// The token and the time of each request to a peer, by the request's id.
+    of_peers: BTreeMap<u64, (u64, Time)>,
+    answers: Vec<(u64, FileAnswer)>,
+}
+
+/// Returns whether a replica depends on its peers for some of its old history.
+pub(crate) fn lacks_rows<M: StateMachine>(replica: &Replica<M>) -> bool {
+    replica.files.chapters.listed().0 > 0
+        && (replica.machine.old_history()).is_some_and(|old| old.report().lacks_rows)
+}
+
+/// Returns the number of the first chapter that one of the replica's snapshots needs.
+fn needed_chapter<M>(replica: &Replica<M>) -> u64 {
+    let is_kept =
+        |(index, _): &&(u64, u64)| replica.files.retired.iter().any(|one| one.0 == *index);
+    let older = replica
+        .first_chapters
+        .iter()
+        .filter(is_kept)
+        .map(|(_, first)| *first);
+    older.fold(replica.files.chapters.listed().0, u64::min)
+}
+
+impl OldHistories {
+    pub(crate) fn new(scrub_bytes_per_second: u64) -> Self {
+        Self {
+            scrub_bytes_per_second,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.due.is_empty() && self.askers.is_empty()
+    }
+
+    /// Gives every group that has chapters another look, and gives up requests that no peer answers.
+    pub(crate) fn tick<I: Interfaces>(&mut self, context: &Context<'_, I>, now: Time) {
+        let has_history = |replica: &Replica<I::Machine>| {
+            !replica.files.chapters.is_empty() && replica.machine.old_history().is_some()
+        };
+        let replicas = (0..).zip(&context.groups.replicas);
+        self.due.extend(
+            replicas
+                .filter(|(_, replica)| has_history(replica))
+                .map(|(slot, _)| slot),
+        );
+        let is_lost =
+            |_: &u64, (_, at): &mut (u64, Time)| now.since(*at) > context.setup.patience();
+        let lost = self.of_peers.extract_if(.., is_lost);
+        self.answers
+            .extend(lost.map(|(_, (token, _))| (token, Err(FileError::Failed))));
+    }
+
+    /// Delivers the answers, and submits the new orders. Returns true if a read or a recall that
+    /// waits may be able to continue.
+    pub(crate) fn advance<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        offloading: &mut Offloading,
+        now: Time,
+    ) -> bool {
+        self.answers.append(&mut offloading.old_answers);
+        let has_news = !self.answers.is_empty() || !self.due.is_empty();
+        let mut orders = Vec::new();
+        while !self.answers.is_empty() || !self.due.is_empty() {
+            self.deliver(&mut context.groups.replicas);
+            while let Some(slot) = self.due.pop_first() {
+                let conditions = self.conditions(context, offloading, slot, now);
+                let replica = &mut context.groups.replicas[slot as usize];
+                let Some(old) = replica
+                    .machine
+                    .old_history_mut()
+                    .filter(|_| !replica.is_void)
+                else {
+                    continue;
+                };
+                old.advance(&conditions, &mut orders);
+                match old.report().is_late {
+                    true => self.late.insert(slot),
+                    false => self.late.remove(&slot),
+                };
+                if recall::is_due(replica) {
+                    context.turn.recalling.insert(slot);
+                }
+                let (restores, group) = (replica.restores, replica.group.0);
+                for (token, file, order) in orders.drain(..) {
+                    self.last_token += 1;
+                    self.askers.insert(
+                        self.last_token,
+                        Asker {
+                            slot,
+                            restores,
+                            token,
+                        },
+                    );
+                    self.submit(
+                        context,
+                        offloading,
+                        (slot, chapter_name(group, file)),
+                        order,
+                        now,
+                    );
+                }
+            }
+        }
+        while let Some(&(token, name, offset, bytes)) = self.reads.front()
+            && (context.io.archive).read_some(now.0, name, offset, bytes, READ_BIT | token)
+        {
+            self.reads.pop_front();
+        }
+        has_news
+    }
+
+    fn deliver<M: StateMachine>(&mut self, replicas: &mut [Replica<M>]) {
+        for (token, answer) in self.answers.drain(..) {
+            if let Some(asker) = self.askers.remove(&token)
+                && let replica = &mut replicas[asker.slot as usize]
+                && replica.restores == asker.restores
+                && let Some(old) = replica.machine.old_history_mut()
+            {
+                old.answer(asker.token, answer);
+                self.due.insert(asker.slot);
+            }
+        }
+    }
+
+    fn conditions<I: Interfaces>(
+        &self,
+        context: &Context<'_, I>,
+        offloading: &Offloading,
+        slot: u32,
+        now: Time,
+    ) -> Conditions {
+        let (replica, mut conditions) = (
+            &context.groups.replicas[slot as usize],
+            Conditions::default(),
+        );
+        let leads = |term| (replica.raft.role(), replica.raft.term()) == (Role::Leader, term);
+        let led = offloading
+            .led
+            .get(&slot)
+            .filter(|led| leads(led.term) && led.has_passed());
+        let peers = context.cluster.peers.iter();
+        conditions.now = now.0;
+        conditions.peers = peers.filter(|peer| peer.connection.is_some()).count();
+        conditions.has_store = offloading.takes_orders();
+        conditions.has_previous_store = offloading
+            .store()
+            .is_some_and(|store| store.has_previous_store());
+        conditions.may_upload = led.is_some() && !context.cluster.encryption.withholds_uploads();
+        conditions.disk_bytes_max = self
+            .disk_bytes_max
+            .map(|bytes| bytes / context.setup.groups);
+        conditions.scrub_bytes_per_second =
+            self.scrub_bytes_per_second / context.groups.replicas.len() as u64;
+        conditions.needed_chapter = needed_chapter(replica);
+        conditions
+    }
+
+    /// Begins the order with the token `last_token`.
+    fn submit<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        offloading: &mut Offloading,
+        (slot, name): (u32, Name),
+        order: FileOrder,
+        now: Time,
+    ) {
+        let (token, file) = (self.last_token, name.number);
+        match order {
+            FileOrder::Read {
+                source,
+                offset,
+                bytes,
+            } => match source {
+                Source::Disk => self.reads.push_back((token, name, offset, bytes)),
+                Source::Peer(nth) => {
+                    let connected = context
+                        .cluster
+                        .peers
+                        .iter()
+                        .filter(|peer| peer.connection.is_some());
+                    let peer = connected.map(|peer| peer.node).nth(nth);
+                    let which = (kind_number(FileKind::Chapter), file);
+                    match peer.and_then(|peer| context.ask(peer, slot, which, offset, bytes)) {
+                        Some(id) => _ = self.of_peers.insert(id, (token, now)),
+                        None => self.answers.push((token, Err(FileError::Failed))),
+                    }
+                }
+                _ => {
+                    let is_previous = source == Source::PreviousStore;
+                    offloading.order(
+                        name.group,
+                        Order::ReadOld {
+                            token,
+                            is_previous,
+                            file,
+                            offset,
+                            bytes,
+                        },
+                    );
+                }
+            },
+            FileOrder::Write(mut work) => {
+                let maker =
+                    move |piece: &mut Vec<u8>| work.next_piece(limits::CHAPTER_PIECE_BYTES, piece);
+                context.io.archive.make(now.0, name, Box::new(maker));
+                self.writes.push((name, token));
+            }
+            FileOrder::Remove => {
+                context.io.archive.evict(now.0, name);
+                self.answers.push((token, Ok(Vec::new())));
+            }
+            FileOrder::Upload(pieces) => offloading.order(
+                name.group,
+                Order::StoreOld {
+                    token,
+                    file,
+                    pieces,
+                },
+            ),
+            _ => self.answers.push((token, Err(FileError::Failed))),
+        }
+    }
+
+    /// Takes the result of an archive read whose token has [`READ_BIT`].
+    pub(crate) fn have_read(&mut self, token: u64, result: Result<Bytes, ArchiveError>) {
+        // A file that the disk cannot read is as good as missing, unless the process is at fault.
+        let result = result
+            .map(Vec::from)
+            .map_err(|error| match error.shortage() {
+                Some(_) => FileError::Failed,
+                None => FileError::Missing,
+            });
+        self.answers.push((token & !READ_BIT, result));
+    }
+
+    /// Takes the end of a write. Returns false if the file is not one of old history.
+    pub(crate) fn written<I: Interfaces>(
+        &mut self,
+        context: &mut Context<'_, I>,
+        name: Name,
+        is_durable: bool,
+        now: Time,
+    ) -> bool {
+        let Some(at) = self.writes.iter().position(|(own, _)| *own == name) else {
+            return false;
+        };
+        if is_durable {
+            context.io.archive.retire(now.0, name);
+        }
+        let answer = is_durable.then(Vec::new).ok_or(FileError::Failed);
+        self.answers.push((self.writes.remove(at).1, answer));
+        true
+    }
+
+    /// Takes a part of a file from a peer. Returns false if no order has asked for it.
+    pub(crate) fn part_came(&mut self, head: &PartHead, bulk: &Bytes) -> bool {
+        let Some((token, _)) = self.of_peers.remove(&head.id) else {
+            return false;
+        };
+        let answer = match head.status {
+            PartStatus::Ok => Ok(bulk.to_vec()),
+            PartStatus::Busy => Err(FileError::Failed),
+            _ => Err(FileError::Missing),
+        };
+        self.answers.push((token, answer));
+        true
+    }
+}

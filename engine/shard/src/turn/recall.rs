@@ -1,0 +1,226 @@
+//! The recall stage, in which a leader proposes the writes that had to wait for old history, and
+//! moves the horizon.
+//!
+//! - Every write is searched below the highest horizon that is in the log before it.
+//! - A write that waits for the disk holds up only later writes of its own client.
+//! - A write that would wait for a store or a peer is *deferred*: it is refused as "busy" while its
+//!   pages are fetched, so that its client can send other payments meanwhile.
+//! - The recall entries and their write are proposed in one turn, so nothing comes between them.
+
+use bytes::Bytes;
+use raft::effects::Role;
+use raft::ids::{Index, Time};
+use raft::old_history::{Recall, Wait};
+use raft::state_machine::{Asker, QueryProgress, Refusal, StateMachine};
+
+use crate::group::entry::{Entry, EntryHead, EntryKind};
+use crate::group::recalls::Parked;
+use crate::group::replica::{Replica, Request};
+use crate::limits;
+use crate::turn::reply::Status;
+use crate::turn::{Turn, decide, receive};
+
+/// Shows a new leader's state machine the horizons that earlier leaders have left in the log.
+fn show_tail<M: StateMachine>(replica: &mut Replica<M>) {
+    let now = (replica.raft.term(), replica.restores);
+    if replica.recalls.shown != now
+        && let Some(old) = replica.machine.old_history_mut()
+    {
+        replica.recalls.shown = now;
+        replica.recalls.deferred.clear();
+        let tail = (replica.applied.0 + 1..).map_while(|index| replica.window.get(Index(index)));
+        for entry in
+            tail.filter(|entry| entry.head.kind() == EntryKind::Command && !entry.head.is_packed())
+        {
+            old.expect(entry.head.operation, &entry.payload);
+        }
+    }
+}
+
+/// Begins the recall of a write on the leader. Returns the write if it needs no old history, `None`
+/// if it waits, and otherwise the status of its refusal.
+#[inline]
+pub(crate) fn begin<M: StateMachine>(
+    replica: &mut Replica<M>,
+    request: Request,
+    was_refused: bool,
+) -> Result<Option<Request>, Status> {
+    show_tail(replica);
+    let mut progress = replica.recalls.resume(&request);
+    if !replica.recalls.has_one_of(&request) {
+        match replica
+            .machine
+            .recall(request.head.operation, &request.payload, &mut progress)
+        {
+            Recall::Ready(entries) if entries.is_empty() && was_refused => {
+                return Err(Status::StateFull);
+            }
+            Recall::Ready(entries) if entries.is_empty() => return Ok(Some(request)),
+            Recall::Busy => return Err(Status::Busy),
+            _ => {}
+        }
+    }
+    let recalls = &mut replica.recalls;
+    if recalls.parked.len() >= limits::RECALLS_MAX || recalls.bytes >= limits::RECALL_BYTES_MAX {
+        return Err(Status::Busy);
+    }
+    recalls.park(Parked {
+        request,
+        progress: progress.into(),
+        was_refused,
+    });
+    Ok(None)
+}
+
+/// What a group's recalls need after a turn.
+#[derive(Default)]
+pub(crate) struct Needs {
+    /// True if one of them can continue at once.
+    pub(crate) turn: bool,
+    /// True if one of them has begun to wait for pages.
+    pub(crate) pages: bool,
+}
+
+/// Continues a group's recalls, and proposes the writes whose recalls are complete. No other write
+/// of the group may be waiting to be proposed. `time` is the timestamp for new entries.
+pub(crate) fn advance<M: StateMachine>(
+    replica: &mut Replica<M>,
+    slot: u32,
+    turn: &mut Turn,
+    (now, time): (Time, u64),
+) -> Needs {
+    let mut needs = Needs::default();
+    if replica.raft.role() != Role::Leader || replica.is_void {
+        for request in replica.recalls.take_all() {
+            (turn.replies).refuse(
+                request.connection,
+                &request.head,
+                Status::NotLeader,
+                replica.raft.leader(),
+            );
+        }
+        return needs;
+    }
+    show_tail(replica);
+    let (mut steps, all) = (0, std::mem::take(&mut replica.recalls.parked));
+    replica.recalls.bytes = 0;
+    for parked in all {
+        let wait = wait_of(&replica.machine, &parked.progress());
+        let recall = match wait {
+            Wait::Remote | Wait::Failed => {
+                let (request, leader) = (&parked.request, replica.raft.leader());
+                turn.replies
+                    .defer(request.connection, &request.head, leader);
+                replica.recalls.defer(parked);
+                needs.turn = true;
+                continue;
+            }
+            Wait::None if replica.recalls.has_one_of(&parked.request) => Recall::Unfinished,
+            Wait::None if steps < limits::RECALL_STEPS_PER_TURN => {
+                let Request { head, payload, .. } = &parked.request;
+                (steps, needs.turn, needs.pages) = (steps + 1, true, true);
+                replica
+                    .machine
+                    .recall(head.operation, payload, &mut parked.progress())
+            }
+            _ => Recall::Unfinished,
+        };
+        let refusal = match recall {
+            Recall::Unfinished => {
+                replica.recalls.park(parked);
+                continue;
+            }
+            Recall::Ready(entries) if entries.is_empty() && is_still_full(replica, &parked) => {
+                Status::StateFull
+            }
+            Recall::Ready(entries) => {
+                if entries
+                    .into_iter()
+                    .all(|entry| propose_own(replica, slot, entry, turn, (now, time)))
+                {
+                    replica
+                        .waiting
+                        .push_back(receive::prepared(replica, parked.request));
+                    decide::propose(replica, slot, turn, now, time);
+                    continue;
+                }
+                Status::Busy
+            }
+            _ => Status::Busy,
+        };
+        let Request {
+            connection, head, ..
+        } = &parked.request;
+        turn.replies
+            .refuse(*connection, head, refusal, replica.raft.leader());
+    }
+    move_horizon(replica, slot, turn, (now, time));
+    needs
+}
+
+fn is_still_full<M: StateMachine>(replica: &Replica<M>, parked: &Parked) -> bool {
+    let Request { head, payload, .. } = &parked.request;
+    let asker = Asker {
+        client: head.client,
+        number: head.number,
+    };
+    parked.was_refused
+        && replica.machine.admit_for(asker, head.operation, payload) == Err(Refusal::Full)
+}
+
+/// Returns whether the recall stage has something to do for this replica.
+pub(crate) fn is_due<M: StateMachine>(replica: &Replica<M>) -> bool {
+    let may_go = |parked: &Parked| wait_of(&replica.machine, &parked.progress()) != Wait::Disk;
+    replica.recalls.parked.iter().any(may_go) || due_horizon(replica).is_some()
+}
+
+/// Returns why the read or the recall with this progress is unfinished.
+pub(crate) fn wait_of(machine: &impl StateMachine, progress: &QueryProgress) -> Wait {
+    machine
+        .old_history()
+        .map_or(Wait::None, |old| old.wait_of(progress))
+}
+
+fn due_horizon<M: StateMachine>(replica: &Replica<M>) -> Option<(u8, Vec<u8>)> {
+    let (term, index) = replica.recalls.moved;
+    let is_under_way = term == replica.raft.term() && replica.applied < index;
+    (replica.raft.role() == Role::Leader && !is_under_way).then_some(())?;
+    replica.machine.old_history()?.due_horizon()
+}
+
+fn move_horizon<M: StateMachine>(
+    replica: &mut Replica<M>,
+    slot: u32,
+    turn: &mut Turn,
+    times: (Time, u64),
+) {
+    if let Some((operation, payload)) = due_horizon(replica)
+        && propose_own(replica, slot, (operation, payload.clone()), turn, times)
+        && let Some(old) = replica.machine.old_history_mut()
+    {
+        old.expect(operation, &payload);
+        replica.recalls.moved = (replica.raft.term(), replica.raft.last_index());
+    }
+}
+
+/// Proposes a command for which no client waits. Returns false if Raft does not take it now.
+pub(crate) fn propose_own<M>(
+    replica: &mut Replica<M>,
+    slot: u32,
+    (operation, body): (u8, Vec<u8>),
+    turn: &mut Turn,
+    (now, time): (Time, u64),
+) -> bool {
+    let range = replica.raft.propose(1, body.len() as u64);
+    if let Ok(range) = &range {
+        turn.stash.push_back(Entry {
+            index: *range.start(),
+            term: replica.raft.term(),
+            head: EntryHead::command(replica.raft.commit(), time, 0, 0, operation),
+            payload_crc: crc32fast::hash(&body),
+            payload: Bytes::from(body),
+        });
+    }
+    decide::carry(replica, slot, turn, now);
+    range.is_ok()
+}
