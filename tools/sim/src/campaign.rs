@@ -6,8 +6,8 @@
 //! - In every fifth round through the configurations, nodes are also added and removed under new
 //!   ids.
 //! - Seeds from [`stack::FIRST_SEED`] on run the production stack, which has its own
-//!   configurations. Seeds from [`stack::FIRST_BACKUP_SEED`] on add backups, and use a separate
-//!   list of configurations.
+//!   configurations. Seeds from [`stack::FIRST_BACKUP_SEED`] on add backups, and those from
+//!   [`stack::FIRST_HORIZON_SEED`] on a horizon. Each range has its own list of configurations.
 //! - A campaign reports its seeds, the simulated hours, the faults by kind, and the operations
 //!   checked.
 
@@ -98,6 +98,8 @@ pub struct Campaign {
     stack: Vec<Asked>,
     /// The worlds of the production stack with backups.
     backups: Vec<Asked>,
+    /// The worlds whose ledgers have a horizon.
+    horizons: Vec<Asked>,
 }
 
 impl Campaign {
@@ -121,6 +123,7 @@ impl Campaign {
             moving,
             stack: stack::worlds::all(),
             backups: stack::worlds::with_backups(),
+            horizons: stack::worlds::with_horizon(),
         })
     }
 
@@ -143,6 +146,9 @@ impl Campaign {
     /// Returns the configuration that this seed runs.
     #[must_use]
     pub fn of(&self, seed: u64) -> &Asked {
+        if seed >= stack::FIRST_HORIZON_SEED {
+            return &self.horizons[(seed % self.horizons.len() as u64) as usize];
+        }
         if seed >= stack::FIRST_BACKUP_SEED {
             return &self.backups[(seed % self.backups.len() as u64) as usize];
         }

@@ -8,6 +8,7 @@
 //!   same digest.
 
 mod books;
+mod twin;
 mod watched;
 
 use std::cell::RefCell;
@@ -47,6 +48,8 @@ struct Inner {
     groups: BTreeMap<Scope, BTreeMap<u64, Applied>>,
     /// The ledgers after each entry, in worlds with backups.
     books: BTreeMap<Scope, BTreeMap<u64, Books>>,
+    /// The twins of the ledgers, in worlds with a horizon.
+    twins: BTreeMap<Scope, twin::Twin>,
     /// The total size of each group's commands.
     agreed_bytes: BTreeMap<Scope, u64>,
     broken: Option<Broken>,

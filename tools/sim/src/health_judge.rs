@@ -97,7 +97,12 @@ impl World {
 
     /// Returns whether `status` advises an operator to accept a loss.
     pub(crate) fn is_acceptance_advised(&self, cluster: usize) -> bool {
-        cluster::render(&self.status(cluster), false).contains("`quorate start --accept-loss")
+        (self.status_text(cluster)).contains("`quorate start --accept-loss")
+    }
+
+    /// Returns what `quorate status` would print.
+    pub(crate) fn status_text(&self, cluster: usize) -> String {
+        cluster::render(&self.status(cluster), false)
     }
 
     fn follow_writes(&mut self) {
@@ -189,9 +194,13 @@ impl World {
             let healthy_since = self.actions.health.healthy_since.get(&node.cluster);
             let is_due = healthy_since.is_some_and(|since| self.now - since >= LEVEL_NS);
             for replica in node.cores.iter().flat_map(|core| core.shard.replicas()) {
-                // A node that has not joined a group has applied nothing of it.
-                let has_levels =
-                    replica.machine.machine().kept().is_some() && replica.applied.0 > 0;
+                // A replica that lags, or has not joined its group, may lack the entry with the level.
+                let (cluster, group) = (node.cluster, replica.group.0);
+                let peers = self.nodes.iter().filter(|peer| peer.cluster == cluster);
+                let peers = peers.filter_map(|peer| peer.replica(Scope { cluster, group }));
+                let newest = peers.map(|peer| peer.applied.0).max().unwrap_or(0);
+                let has_state = replica.applied.0 >= newest.max(1) && !replica.is_void;
+                let has_levels = replica.machine.machine().kept().is_some() && has_state;
                 let level = match replica.machine.level() {
                     _ if replica.writes > founded => replica.writes,
                     level if level < founded && is_due && has_levels => level,

@@ -57,6 +57,7 @@ mod federation;
 pub mod finals;
 mod health_judge;
 pub mod history;
+mod horizon_judge;
 mod inject;
 pub mod jsonl;
 pub mod judges;

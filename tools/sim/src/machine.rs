@@ -7,6 +7,7 @@
 //! - The two kinds of state machine use different operation numbers.
 
 use engine::gateway::with_sessions;
+use ledger::PageCache;
 use ledger::ledger::Ledger;
 use ledger::operations::Operation;
 use raft::ids::GroupId;
@@ -34,6 +35,9 @@ pub enum Workload {
 /// The lowest seed whose ledgers have chapters of only a few rows, and answer reads one step per
 /// slice. Runs with lower seeds end before their first chapter is full.
 pub const SMALL_CHAPTERS: u64 = 8_000_000;
+
+/// The number of rows in such a chapter.
+pub(crate) const SMALL_CHAPTER_ROWS: usize = 16;
 
 /// The kind of state machine that the replicas of a run use.
 #[derive(Clone, Copy, Debug)]
@@ -65,15 +69,23 @@ impl Machine {
     pub(crate) fn for_seed(model: Model, group: u64, seed: u64) -> Self {
         let mut limits = limits();
         if seed >= SMALL_CHAPTERS {
-            limits.chapter_rows = 16;
+            limits.chapter_rows = SMALL_CHAPTER_ROWS;
         }
+        let new_ledger = || {
+            let mut ledger = Ledger::new(limits).expect("the limits are within bounds");
+            if seed >= crate::stack::FIRST_HORIZON_SEED {
+                let bytes = crate::stack::worlds::cache_bytes(seed);
+                ledger.read_through(PageCache::of_exactly(bytes));
+            }
+            ledger
+        };
         match model.workload {
             Workload::Chains if model.has_sessions => {
-                let ledger = Ledger::new(limits).expect("the limits are within bounds");
+                let ledger = new_ledger();
                 Self::Held(Box::new(with_sessions(GroupId(group), ledger)))
             }
             Workload::Chains => {
-                let mut ledger = Ledger::new(limits).expect("the limits are within bounds");
+                let mut ledger = new_ledger();
                 // All simulated versions support cross-group transactions, so the ledger starts at
                 // their level.
                 ledger.raise(1);
@@ -81,7 +93,7 @@ impl Machine {
                 Self::Ledger(Box::new(ledger))
             }
             Workload::Bank => {
-                let ledger = Ledger::new(limits).expect("the limits are within bounds");
+                let ledger = new_ledger();
                 if model.has_sessions {
                     return Self::Held(Box::new(Sessions::new(ledger, &[], group == 0)));
                 }

@@ -405,6 +405,28 @@ mod list {
             Books(B::SlicesMixMoments),
             &[8_000_101],
         ),
+        ("horizon-skips-a-root", Books(B::RootSkipped), &[30_000_001]),
+        (
+            "horizon-is-searched-before-it-moves",
+            Books(B::OldHorizonAccepted),
+            &[30_000_003],
+        ),
+        (
+            "horizon-drops-an-outcome-early",
+            Books(B::OutcomeDroppedEarly),
+            &[30_000_001],
+        ),
+        (
+            "horizon-evicts-before-it-stores",
+            Books(B::EvictsUnstored),
+            &[30_000_003],
+        ),
+        ("horizon-never-evicts", Books(B::NeverEvicts), &[30_000_003]),
+        (
+            "horizon-trusts-damaged-pages",
+            Books(B::PagesUnchecked),
+            &[30_000_006],
+        ),
         ("books-never-expire", Books(B::ExpiryForgotten), &[0]),
         (
             "books-forget-ids-with-a-snapshot",

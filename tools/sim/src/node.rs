@@ -260,6 +260,7 @@ impl Node {
         let (mut shard, opening) =
             Shard::open(setup, device, archive, options, tcp, machine, Time(local))?;
         shard.hold_level(self.flags.level);
+        shard.limit_old_history(crate::horizon_judge::disk_limit(plan));
         let address = |(_, machine)| transport::address(machine, 0);
         shard.set_addresses(self.listed().map(address).collect());
         #[cfg(feature = "mutants")]

@@ -172,6 +172,11 @@ impl Plan {
         has_backup(self.seed, &self.asked)
     }
 
+    /// Returns whether the ledgers move their horizons.
+    pub(crate) const fn has_horizon(&self) -> bool {
+        self.seed >= crate::stack::FIRST_HORIZON_SEED
+    }
+
     /// Returns the kind of state machine that the replicas use.
     #[must_use]
     pub fn model(&self) -> Model {

@@ -178,6 +178,7 @@ fn live(world: &mut World, recovered_ns: &mut u64) -> Result<(), Broken> {
             healed_at
         },
     )?;
+    world.judge_old_history()?;
     world.logs()?;
     world.judge_pasts()?;
     wall_judge::judge(world, healed_at + WELL_CLOCKS_NS + travel_ns(world))?;
@@ -196,7 +197,8 @@ fn live(world: &mut World, recovered_ns: &mut u64) -> Result<(), Broken> {
             }
             let replica = node.replica(scope).expect("all processes run");
             if let Some(ledger) = replica.machine.machine().ledger() {
-                finals::books(scope, node.number, ledger, &world.history)?;
+                let judge = |whole: &_| finals::books(scope, node.number, whole, &world.history);
+                world.chronicle.whole(scope, ledger, judge)?;
             }
         }
     }
@@ -204,7 +206,9 @@ fn live(world: &mut World, recovered_ns: &mut u64) -> Result<(), Broken> {
 }
 
 fn bound_ns(world: &World) -> u64 {
-    WELL_NS + travel_ns(world) + fetching_ns(world)
+    // A restore copies the old history, whose files are tiny here, with several requests for each.
+    let copying_ns = u64::from(world.plan.has_horizon() && world.plan.has_backup()) * WELL_NS;
+    WELL_NS + travel_ns(world) + fetching_ns(world) + copying_ns
 }
 
 /// Returns the time needed to fetch all chapters of the node that has the most. Each is read, sent

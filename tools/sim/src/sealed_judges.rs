@@ -5,7 +5,7 @@
 //! - Entries that a receipt reports as stored are read back from the object store at the end of a
 //!   run, and compared byte for byte.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raft::ids::GroupId;
 use sealed::SegmentReader;
@@ -26,6 +26,8 @@ pub struct SealedJudges {
     alike: BTreeMap<(Scope, u64, u64), (usize, u128)>,
     /// The hash of every sealed entry.
     entries: BTreeMap<(Scope, u64), u64>,
+    /// The chapters below the horizon that each node had at the last look.
+    pub(crate) old_chapters: BTreeMap<usize, BTreeSet<wal::archive::Name>>,
     /// The number of sealed entries that were compared with the applied log.
     pub compared: u64,
     /// The number of files that were read back from the object store.
@@ -36,6 +38,7 @@ impl SealedJudges {
     /// Forgets a node's sealed segments, because a fault has emptied its disks or rolled them back.
     pub fn excuse(&mut self, node: usize) {
         self.files.retain(|(of, ..), _| *of != node);
+        self.old_chapters.remove(&node);
     }
 
     /// Forgets a cluster, whose nodes were all stopped and put back to an earlier state.

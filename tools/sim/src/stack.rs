@@ -29,6 +29,7 @@ mod payer;
 mod process;
 mod reconciliation;
 mod restore;
+mod restored_reads;
 mod services;
 mod successor;
 mod wires;
@@ -51,6 +52,8 @@ use crate::world::World;
 pub const FIRST_SEED: u64 = 10_000_000;
 /// From this seed on the clusters of the production stack make backups.
 pub const FIRST_BACKUP_SEED: u64 = 20_000_000;
+/// The first seed whose ledgers have a horizon, below which their history leaves memory and disk.
+pub const FIRST_HORIZON_SEED: u64 = 30_000_000;
 
 const MILLISECOND: u64 = 1_000_000;
 const SECOND: u64 = 1_000 * MILLISECOND;

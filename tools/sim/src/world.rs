@@ -646,6 +646,7 @@ impl World {
         self.queues()?;
         self.budgets()?;
         self.within_reach()?;
+        self.watch_old_history()?;
         self.cover();
         // Long logs are compared less often, so that the checks take a bounded share of the time.
         let pause = LOGS_NS.max(entries * 200_000);
@@ -836,7 +837,11 @@ impl World {
                     .collect::<String>(),
             )
         };
-        members.map(line).collect()
+        let old = members.clone().filter_map(|node| {
+            let report = node.old_history(scope).filter(|it| it.horizon > 0)?;
+            Some(format!("node {:<3} {report:?}", node.number))
+        });
+        members.map(line).chain(old).collect()
     }
 
     /// Checks that queues and windows are within their limits, and that no peer has sent a

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use sim::campaign::Campaign;
 use sim::run;
-use sim::stack::{FIRST_BACKUP_SEED, FIRST_SEED};
+use sim::stack::{FIRST_BACKUP_SEED, FIRST_HORIZON_SEED, FIRST_SEED};
 
 use crate::seeds::assert_unbroken;
 
@@ -30,6 +30,17 @@ fn backups_restore_exactly_and_regions_agree_after_every_disaster() {
         "reconciled",
     ];
     run_until_all_happened(FIRST_BACKUP_SEED, 5, &actions);
+}
+
+#[test]
+fn a_horizon_changes_no_answer_and_loses_no_row() {
+    let actions = [
+        "horizon-moved",
+        "old-history-evicted",
+        "old-history-fetched",
+        "old-file-damaged",
+    ];
+    run_until_all_happened(FIRST_HORIZON_SEED, 3, &actions);
 }
 
 /// Runs this many seeds from `first` on, and further ones until every action has been drawn.

@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use raft::ids::Index;
+use raft::old_history::{OldHistory, Recall};
 use raft::sender::Sender;
+use raft::state_machine::QueryProgress;
 use raft::state_machine::{
     Admission, Asker, ChapterBytes, Command, Handover, QueryCost, QuerySlice, Refusal,
     RestoreError, StateMachine, TableFill,
@@ -12,6 +14,7 @@ use raft::state_machine::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Chronicle;
+use super::twin::Origin;
 use crate::build::{Build, Met, NEWER};
 use crate::machine::{Machine, Model, SMALL_CHAPTERS, Workload};
 use crate::verdict::Scope;
@@ -54,6 +57,8 @@ pub struct Watched {
     reads_slowly: bool,
     /// True if the state of the ledger after each entry is recorded.
     notes_books: bool,
+    /// True if the shard may move the ledger's horizon.
+    has_horizon: bool,
 }
 
 impl Watched {
@@ -78,6 +83,7 @@ impl Watched {
             kept: Vec::new(),
             reads_slowly: false,
             notes_books: false,
+            has_horizon: false,
         }
     }
 
@@ -87,8 +93,24 @@ impl Watched {
     pub(crate) fn for_seed(mut self, seed: u64) -> Self {
         self.machine = Machine::for_seed(self.model, self.scope.group, seed);
         self.reads_slowly = seed >= SMALL_CHAPTERS;
+        self.has_horizon = seed >= crate::stack::FIRST_HORIZON_SEED;
         self.notes_books = seed >= crate::stack::FIRST_BACKUP_SEED;
+        self.add_twin(None);
         self
+    }
+
+    fn add_twin(&self, groups: Option<u64>) {
+        if self.has_horizon {
+            let (model, group) = (self.model, self.scope.group);
+            (self.chronicle).add_twin(
+                self.scope,
+                Origin {
+                    model,
+                    group,
+                    groups,
+                },
+            );
+        }
     }
 
     /// Returns the size of the state in memory, in bytes.
@@ -144,6 +166,7 @@ impl StateMachine for Watched {
         let has_stack = self.model.has_sessions && self.model.workload == Workload::Chains;
         if let Some(kept) = self.machine.kept_mut().filter(|_| has_stack) {
             kept.assign_group(group, groups);
+            self.add_twin(Some(groups));
         }
     }
 
@@ -229,6 +252,8 @@ impl StateMachine for Watched {
             xxh3_64(reply),
             digest,
         );
+        let entry = (asker, self.level(), command);
+        (self.chronicle).compare_write(self.scope, entry, (xxh3_64(reply), digest));
         if let Some(ledger) = self.machine.ledger().filter(|_| self.notes_books) {
             self.chronicle.note_books(self.scope, command.index, ledger);
         }
@@ -270,13 +295,17 @@ impl StateMachine for Watched {
         let least = if self.reads_slowly { SLOW_STEP_ROWS } else { 0 };
         let spend = &mut |rows: usize| (slice.spend)(rows.max(least));
         let request = (slice.operation, slice.payload);
-        kept.query_slice(QuerySlice::new(
+        let shown = kept.query_slice(QuerySlice::new(
             slice.applied,
             request,
             slice.progress,
             slice.reply,
             spend,
-        ))
+        ));
+        if shown == Some(slice.applied) && self.last > 0 {
+            (self.chronicle).compare_read((self.scope, self.last), request, slice.reply);
+        }
+        shown
     }
 
     fn digest(&self) -> u128 {
@@ -388,6 +417,27 @@ impl StateMachine for Watched {
             .kept_mut()
             .ok_or(RestoreError::Unsupported)?
             .replace_chapter(chapter, bytes)
+    }
+
+    fn old_history(&self) -> Option<&dyn OldHistory> {
+        self.machine
+            .kept()
+            .filter(|_| self.has_horizon)?
+            .old_history()
+    }
+
+    fn old_history_mut(&mut self) -> Option<&mut dyn OldHistory> {
+        self.machine
+            .kept_mut()
+            .filter(|_| self.has_horizon)?
+            .old_history_mut()
+    }
+
+    fn recall(&mut self, operation: u8, payload: &[u8], progress: &mut QueryProgress) -> Recall {
+        let kept = self.machine.kept_mut();
+        kept.map_or(Recall::Ready(Vec::new()), |kept| {
+            kept.recall(operation, payload, progress)
+        })
     }
 
     fn chapters(&self) -> u64 {

@@ -16,8 +16,15 @@ use std::fmt::Display;
 
 use backup::catalog::{self, Period};
 use backup::moment::StoredMoment;
+use ledger::change::ChangesFilter;
+use ledger::instruction::operation::GET_CHANGES;
 use ledger::ledger::Ledger;
+use net::placement;
+use raft::state_machine::StateMachine;
 use shard::sessions::Sessions;
+use zerocopy::{FromZeros, IntoBytes};
+
+use super::restored_reads;
 
 use crate::chance::Chance;
 use crate::chronicle::Books;
@@ -119,7 +126,10 @@ impl Stack {
         let (route, cuts) = (&restored.route, restored.groups.iter().map(|it| it.cut));
         world.judge_cuts(cluster, &route.moment, route.time, cuts)?;
         let ledgers = Restorer::new(world, cluster).load(restored);
-        let ledgers = ledgers.map_err(|error| broken(EXACT, cluster, error))?;
+        let mut ledgers = ledgers.map_err(|error| broken(EXACT, cluster, error))?;
+        for (group, ledger) in (0..).zip(&mut ledgers) {
+            world.replace_by_twin(Scope { cluster, group }, restored, ledger)?;
+        }
         for ((group, part), ledger) in (0..).zip(&restored.groups).zip(&ledgers) {
             let then = world.chronicle.books(Scope { cluster, group }, |all| {
                 all.range(..=part.cut).next_back().map(|(_, it)| it.audit)
@@ -142,6 +152,42 @@ impl Stack {
 }
 
 impl World {
+    /// Checks that a restored ledger with a horizon has its twin's history, and replaces it by the twin.
+    fn replace_by_twin(
+        &self,
+        scope: Scope,
+        restored: &Restored,
+        ledger: &mut Sessions<Ledger>,
+    ) -> Result<(), Broken> {
+        let (cut, time) = (
+            restored.groups[scope.group as usize].cut,
+            restored.route.time,
+        );
+        let Some(twin) = self.chronicle.restored_twin(scope, cut, time) else {
+            return Ok(());
+        };
+        let core = placement::core_of(scope.group, restored.stores.len() as u16);
+        let disk = (&restored.stores[usize::from(core)], scope.group);
+        let mut filter = ChangesFilter::new_zeroed();
+        filter.limit = u32::MAX.into();
+        let (request, mut expected) = ((GET_CHANGES, filter.as_bytes()), Vec::new());
+        twin.query(request.0, request.1, &mut expected);
+        let how = match restored_reads::read(ledger, disk, request) {
+            _ if ledger.digest() != twin.digest() => Some("has another digest than its twin"),
+            Some(reply) => (reply != expected).then_some("has other changes than its twin"),
+            None => Some("cannot read its old history"),
+        };
+        if let Some(how) = how {
+            return Err(broken(
+                EXACT,
+                scope.cluster,
+                format!("group {} {how}", scope.group),
+            ));
+        }
+        *ledger = twin;
+        Ok(())
+    }
+
     fn periods(&self, cluster: usize) -> Result<Vec<Period>, Broken> {
         let (store, lost) = (self.backup_of(cluster), BTreeSet::new());
         match store.inspect(async |store| catalog::periods(store, &lost).await) {
@@ -253,7 +299,8 @@ impl World {
                     (until, backlog) = (self.now + RESUMED_NS, unstored);
                 }
                 if self.now > until {
-                    let how = format!("none has entry {index} of group {}", scope.group);
+                    let (group, status) = (scope.group, self.status_text(scope.cluster));
+                    let how = format!("none has entry {index} of group {group}\n{status}");
                     return Err(broken("moments resume", scope.cluster, how));
                 }
                 self.run_until(self.now + 200 * MILLISECOND)?;

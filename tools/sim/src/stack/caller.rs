@@ -33,6 +33,8 @@ pub(super) struct Caller {
     /// The node that is asked next, by group.
     leaders: BTreeMap<u64, usize>,
     calls: BTreeMap<u64, Call>,
+    /// The factor by which both times are longer.
+    pub(super) patience: u64,
 }
 
 impl Caller {
@@ -45,12 +47,13 @@ impl Caller {
             cores: world.plan.cores,
             leaders: BTreeMap::new(),
             calls: BTreeMap::new(),
+            patience: 1,
         }
     }
 
     /// Sends a request under a token that no other request has.
     pub(super) fn ask(&mut self, token: u64, ask: Ask, now: u64) {
-        let (again_at, until) = (now, now + PATIENCE_NS);
+        let (again_at, until) = (now, now + self.patience * PATIENCE_NS);
         let call = Call {
             ask,
             again_at,
@@ -98,7 +101,7 @@ impl Caller {
 
     fn send(&mut self, id: u64, now: u64) {
         let call = self.calls.get_mut(&id).expect("the call has not ended");
-        call.again_at = now + ATTEMPT_NS;
+        call.again_at = now + self.patience * ATTEMPT_NS;
         let group = address::group(call.ask.group);
         let head = RequestHead {
             id,

@@ -100,13 +100,14 @@ impl Payments {
         self.all.len() - 1
     }
 
-    /// Picks one of the latest payments at random, and returns it if it originates in the region
-    /// `home`.
-    pub(super) fn recent(&self, home: usize, chance: &mut Chance) -> Option<usize> {
-        let number = self
-            .all
-            .len()
-            .checked_sub(chance.magnitude(1, 64) as usize)?;
+    /// Picks an earlier payment at random, and returns it if it originates in the region `home`.
+    /// Only worlds with a horizon reach further back than the latest payments.
+    pub(super) fn earlier(&self, world: &World, home: usize, chance: &mut Chance) -> Option<usize> {
+        let back = match world.plan.has_horizon() && chance.permille(700) {
+            true => 1 + chance.place(self.all.len() + 1),
+            false => chance.magnitude(1, 64) as usize,
+        };
+        let number = self.all.len().checked_sub(back)?;
         (self.all[number].home == home).then_some(number)
     }
 
@@ -121,7 +122,10 @@ impl Payments {
             let stored = |one: &(Scope, Transfer)| (one.0, world.stored(one).unwrap_or(one.1));
             events.iter().filter(is_left).map(stored).collect()
         };
-        let own = self.all.iter().rev().filter(|one| one.home == home);
+        // In worlds with a horizon, every other payment looks only at the first half of the run.
+        let is_old = world.plan.has_horizon() && self.all.len().is_multiple_of(2);
+        let end = self.all.len() >> u8::from(is_old);
+        let own = self.all[..end].iter().rev().filter(|one| one.home == home);
         let found = own.map(|one| left(&one.events)).find(|all| !all.is_empty());
         found.unwrap_or_default()
     }
@@ -371,9 +375,7 @@ impl Stack {
         }
         let mut has_orphans = false;
         for scope in world.scopes() {
-            let open = world
-                .newest_ledger(scope)
-                .map_or(Vec::new(), open_transactions);
+            let open = world.newest(scope, open_transactions).unwrap_or_default();
             if !open.iter().all(is_orphan) {
                 return Some(Broken::NotConserved {
                     scope,
@@ -437,11 +439,13 @@ impl World {
         };
         stack.operator.is_closing = true;
         let began_at = self.now;
+        // A reconciliation reads the whole old history, one page after the other.
+        let settled_ns = SETTLED_NS * if self.plan.has_horizon() { 4 } else { 1 };
         while let Some(broken) = self
             .the_stack()
             .unrest(self, (self.now - began_at) / MILLISECOND)
         {
-            if self.now - began_at > SETTLED_NS {
+            if self.now - began_at > settled_ns {
                 return Err(broken);
             }
             self.run_until(self.now + 200 * MILLISECOND)?;
@@ -476,9 +480,7 @@ impl World {
     pub(super) fn judge_closed_accounts(&self, keepers: usize) -> Result<(), Broken> {
         for scope in self.scopes().filter(|scope| scope.cluster < keepers) {
             let id = account_id(scope.group, CLOSED_ACCOUNT);
-            if let Some(account) = self
-                .newest_ledger(scope)
-                .and_then(|ledger| ledger.account(id))
+            if let Some(account) = self.newest(scope, |ledger| ledger.account(id)).flatten()
                 && account.flags().has(AccountFlags::CLOSED)
                 && account.credits_posted != account.debits_posted
             {
@@ -498,10 +500,9 @@ impl World {
     /// repetitions of it are sent without the flag, as an application sends them.
     fn as_import(&self, scope: Scope, event: Transfer) -> Option<Transfer> {
         let has_imports = self.plan.seed % 16 == 5 || worlds::has_imports(&self.plan.asked.planted);
-        let ledger = self.newest_ledger(scope).filter(|_| has_imports)?;
+        let level = self.newest(scope, Ledger::level).filter(|_| has_imports)?;
         let is_plain = event.flags() == TransferFlags::NONE;
-        let changes =
-            (is_plain && ledger.level() >= SAFE_RETRIES_LEVEL).then(|| self.changes(scope))?;
+        let changes = (is_plain && level >= SAFE_RETRIES_LEVEL).then(|| self.changes(scope))?;
         let newest = changes.iter().map(|one| one.event.timestamp.get()).max()?;
         Some(Transfer {
             // This distance keeps the timestamp in the group's lane.
@@ -512,22 +513,22 @@ impl World {
 
     /// Returns all changes of a group.
     fn changes(&self, scope: Scope) -> Vec<Change> {
-        let ledger = self.newest_ledger(scope);
-        ledger.map_or(Vec::new(), |ledger| changes(ledger, 0))
+        self.newest(scope, |ledger| changes(ledger, 0))
+            .unwrap_or_default()
     }
 
     fn the_stack(&self) -> &Stack {
         self.stack.as_ref().expect("the world has a stack")
     }
 
-    pub(super) fn scopes(&self) -> impl Iterator<Item = Scope> {
+    pub(crate) fn scopes(&self) -> impl Iterator<Item = Scope> {
         let clusters = self.plan.asked.topology.clusters.iter().enumerate();
         clusters
             .flat_map(|(cluster, one)| (0..one.groups).map(move |group| Scope { cluster, group }))
     }
 
-    /// Returns the ledger of the running replica that has applied the most.
-    fn newest_ledger(&self, scope: Scope) -> Option<&Ledger> {
+    /// Calls `look` with the ledger of the running replica that has applied the most, or with its twin.
+    fn newest<T>(&self, scope: Scope, look: impl FnOnce(&Ledger) -> T) -> Option<T> {
         let nodes = self
             .nodes
             .iter()
@@ -535,11 +536,11 @@ impl World {
         let newest = nodes
             .filter_map(|node| node.replica(scope))
             .max_by_key(|replica| replica.applied)?;
-        newest.machine.machine().ledger()
+        Some((self.chronicle).whole(scope, newest.machine.machine().ledger()?, look))
     }
 
     fn stored(&self, (scope, event): &(Scope, Transfer)) -> Option<Transfer> {
-        self.newest_ledger(*scope)?.transfer(event.id.get())
+        self.newest(*scope, |ledger| ledger.transfer(event.id.get()))?
     }
 
     fn has_transfer(&self, event: &(Scope, Transfer)) -> bool {
@@ -548,13 +549,14 @@ impl World {
 
     /// Returns whether an event posts or voids a pending transfer whose timeout has passed at `time`.
     fn resolves_too_late(&self, (scope, event): &(Scope, Transfer), time: u64) -> bool {
-        let ledger = self.newest_ledger(*scope);
-        let expiry = ledger.and_then(|it| it.transfer(event.pending_id.get())?.expires_at());
-        expiry.is_some_and(|expiry| expiry <= time)
+        let expiry = self.newest(*scope, |it| {
+            it.transfer(event.pending_id.get())?.expires_at()
+        });
+        expiry.flatten().is_some_and(|expiry| expiry <= time)
     }
 
     fn read<T: FromBytes>(&self, scope: Scope, operation: u8, body: &[u8]) -> Vec<T> {
-        let ledger = self.newest_ledger(scope);
-        ledger.map_or(Vec::new(), |ledger| read(ledger, operation, body))
+        self.newest(scope, |ledger| read(ledger, operation, body))
+            .unwrap_or_default()
     }
 }

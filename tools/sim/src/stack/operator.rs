@@ -230,7 +230,7 @@ impl Stack {
 }
 
 impl World {
-    pub(super) fn note_action(&mut self, node: usize, name: &'static str) {
+    pub(crate) fn note_action(&mut self, node: usize, name: &'static str) {
         self.trace
             .note(self.now, Who::Node(node), What::Fault(name, 0));
         *self.faults.entry(name).or_default() += 1;

@@ -212,7 +212,7 @@ impl Stack {
         for _ in 0..chance.pick(&[1, 1, 1, 2, 3, 8]) {
             let earlier = self
                 .payments
-                .recent(cluster, chance)
+                .earlier(world, cluster, chance)
                 .filter(|_| chance.permille(150));
             payments.push(
                 match earlier.filter(|earlier| !payments.contains(earlier)) {

@@ -24,7 +24,14 @@ pub(super) struct Reconciliation {
 impl Reconciliation {
     pub(super) fn new(world: &World, node: usize, map: &Regions) -> Self {
         let clusters = map.all.iter().enumerate();
-        let callers = clusters.map(|(at, one)| (one.cluster as u32, Caller::new(world, node, at)));
+        let callers = clusters.map(|(at, one)| {
+            let mut caller = Caller::new(world, node, at);
+            // With so small a cache, one read of old history makes its requests one after the other.
+            if world.is_calm && world.plan.has_horizon() {
+                caller.patience = 30;
+            }
+            (one.cluster as u32, caller)
+        });
         Self {
             reconciler: Reconciler::new(map, Options::new(WALL_START_NS + world.now)),
             callers: callers.collect(),

@@ -46,6 +46,7 @@ impl World {
         self.chronicle.is_now(self.now);
         for (group, ledger) in (0..).zip(ledgers) {
             let (scope, time) = (Scope { cluster, group }, restored[0].route.time);
+            (self.chronicle).restore_twin(scope, restored[0].groups[group as usize].cut, time);
             (self.chronicle).begin_restored(scope, FIRST_ENTRY.index, time, ledger);
         }
         for (&node, restored) in nodes.iter().zip(restored) {

@@ -1,5 +1,6 @@
 //! The worlds in which the campaign and the exam run the production stack.
 
+use crate::chance::Chance;
 use crate::faults::Kind;
 use crate::machine::Workload;
 use crate::plan::{Asked, Planted};
@@ -60,6 +61,45 @@ const BACKUP_WORLDS: [World; 11] = [
     (2, 2, 0, Faults::Mild),
 ];
 
+const HORIZON_WORLDS: [World; 7] = [
+    (1, 1, 0, Faults::Drawn),
+    (1, 2, 0, Faults::Storm),
+    (1, 1, 0, Faults::Store),
+    (2, 1, 0, Faults::Mild),
+    (1, 1, 0, Faults::Moving),
+    (1, 2, 0, Faults::None),
+    (1, 2, 0, Faults::Drawn),
+];
+
+/// The worlds with a horizon in which clients use the workload `bank` without gateways. They read
+/// much, and their replicas fetch old history only from each other.
+const HORIZON_BANKS: [Faults; 4] = [Faults::Drawn, Faults::Storm, Faults::Moving, Faults::Mild];
+
+/// The requests per second in worlds with a horizon, which fill about twenty volumes.
+const HORIZON_RATE: u64 = 40;
+
+/// Returns the size of each ledger's cache of old history. One step of every reader must fit into it,
+/// and those of a reconciliation between regions need the most.
+pub(crate) fn cache_bytes(seed: u64) -> usize {
+    let place = seed % (HORIZON_WORLDS.len() + HORIZON_BANKS.len()) as u64;
+    let least = match HORIZON_WORLDS.get(place as usize) {
+        Some((2.., ..)) => 1 << 20,
+        _ => 128 << 10,
+    };
+    Chance::named(seed, "cache").magnitude(least, 2 << 20) as usize
+}
+
+/// Returns the worlds with a horizon. A seed selects one in the same way as in [`all`].
+pub(crate) fn with_horizon() -> Vec<Asked> {
+    let banks = HORIZON_BANKS.map(|faults| Asked {
+        workload: Workload::Bank,
+        ..world((1, 1, 0, faults))
+    });
+    let all = HORIZON_WORLDS.into_iter().map(world).chain(banks);
+    let rate = Some(HORIZON_RATE);
+    all.map(|asked| Asked { rate, ..asked }).collect()
+}
+
 /// Returns the worlds with backups. A seed selects one in the same way as in [`all`].
 pub(crate) fn with_backups() -> Vec<Asked> {
     BACKUP_WORLDS.into_iter().map(world).collect()
@@ -73,6 +113,11 @@ pub(crate) fn all() -> Vec<Asked> {
 /// Returns the world in which the exam runs a seed, chosen so that the planted bug is likely to
 /// show.
 pub(crate) fn of_exam(seed: u64, planted: Planted) -> Asked {
+    if seed >= super::FIRST_HORIZON_SEED {
+        let mut worlds = with_horizon();
+        let drawn = worlds.swap_remove((seed % worlds.len() as u64) as usize);
+        return Asked { planted, ..drawn };
+    }
     let worlds = if seed < FIRST_BACKUP_SEED {
         WORLDS
     } else {

@@ -71,8 +71,7 @@ impl Requests {
     ) {
         let known = |scope: Scope| {
             let seen = self.seen.entry(scope).or_default();
-            let ledger = world.newest_ledger(scope);
-            let last = ledger.and_then(|ledger| changes(ledger, *seen).pop());
+            let last = world.newest(scope, |it| changes(it, *seen).pop()).flatten();
             *seen = last.map_or(*seen, |last| last.number.get() + 1);
             (scope, *seen)
         };

@@ -161,9 +161,8 @@ impl Stack {
         let (tombstones, mut voided): (Vec<_>, Vec<_>) =
             voids.partition(|(_, part)| part.events == 0);
         // A lost part that a retry has sent again may have been refused.
-        voided.retain(|(scope, _)| {
-            !(world.newest_ledger(*scope)).is_some_and(|it| has_objected(it, number))
-        });
+        voided
+            .retain(|(scope, _)| world.newest(*scope, |it| has_objected(it, number)) != Some(true));
         let map = self.bank.map(false);
         for (scope, part) in voided {
             let decider = (map.as_ref()).and_then(|map| map.current_address(part.decider.get()));
@@ -183,7 +182,7 @@ impl Stack {
         let balance = |cluster: usize, number: u64| {
             let scopes = world.scopes().filter(|scope| scope.cluster == cluster);
             let accounts = scopes.filter_map(|scope| {
-                (world.newest_ledger(scope)?).account(account_id(scope.group, number))
+                world.newest(scope, |it| it.account(account_id(scope.group, number)))?
             });
             let balances = accounts
                 .map(|one| one.credits_posted.get() as i128 - one.debits_posted.get() as i128);

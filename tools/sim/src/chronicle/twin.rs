@@ -1,0 +1,210 @@
+//! The twin of a group's ledger, which applies the same entries and keeps its whole history in
+//! memory.
+//!
+//! A replica with a horizon must give the twin's replies and have its digests. The other judges look
+//! into the twin, because a replica cannot read its old history without waiting.
+
+use std::fmt;
+
+use ledger::instruction::operation::{CLOSE_TIME, GET_MARKS};
+use ledger::ledger::Ledger;
+use raft::ids::Index;
+use raft::levels::BACKUP_LEVEL;
+use raft::state_machine::{Asker, Command};
+use shard::sessions::Sessions;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::Chronicle;
+use crate::machine::{Machine, Model};
+use crate::verdict::{Broken, Scope};
+
+/// One entry of a group's history.
+#[derive(Clone)]
+struct Step {
+    index: Index,
+    /// The entry's client, or `None` for the entry with which a restore ends.
+    asker: Option<Asker>,
+    level: u8,
+    time: u64,
+    operation: u8,
+    payload: Vec<u8>,
+}
+
+/// Everything from which a group's empty state machine is made.
+#[derive(Clone, Copy)]
+pub(super) struct Origin {
+    pub(super) model: Model,
+    pub(super) group: u64,
+    /// The number of groups, if the state machine is told it.
+    pub(super) groups: Option<u64>,
+}
+
+pub(super) struct Twin {
+    origin: Origin,
+    machine: Machine,
+    /// The entries of the cluster's predecessors up to their cuts.
+    inherited: Vec<Step>,
+    steps: Vec<Step>,
+}
+
+impl fmt::Debug for Twin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Twin").finish_non_exhaustive()
+    }
+}
+
+impl Twin {
+    fn new(origin: Origin) -> Self {
+        let mut machine = Machine::new(origin.model, origin.group);
+        if let Some((kept, groups)) = machine.kept_mut().zip(origin.groups) {
+            kept.assign_group(origin.group, groups);
+        }
+        Self {
+            origin,
+            machine,
+            inherited: Vec::new(),
+            steps: Vec::new(),
+        }
+    }
+
+    fn last(&self) -> Index {
+        self.steps.last().map_or(Index(0), |step| step.index)
+    }
+
+    /// Applies an entry, and returns the reply.
+    fn apply(&mut self, step: Step) -> Vec<u8> {
+        let (mut reply, machine) = (Vec::new(), &mut self.machine);
+        if let Some(kept) = machine.kept_mut().filter(|kept| kept.level() < step.level) {
+            kept.raise(step.level);
+        }
+        let command = Command {
+            index: step.index,
+            time: step.time,
+            operation: step.operation,
+            payload: &step.payload,
+        };
+        machine.apply(step.asker.unwrap_or_default(), command, &mut reply);
+        if let (None, Machine::Held(sessions)) = (step.asker, machine) {
+            sessions.forget_all();
+        }
+        self.steps.push(step);
+        reply
+    }
+
+    /// Returns the twin of a group that is restored to `time`, which includes the entries up to `cut`.
+    fn restored(&self, cut: u64, time: u64) -> Self {
+        let mut twin = Self::new(self.origin);
+        let kept = self.steps.iter().take_while(|step| step.index.0 <= cut);
+        for step in self.inherited.iter().chain(kept) {
+            twin.apply(step.clone());
+        }
+        twin.inherited = std::mem::take(&mut twin.steps);
+        twin.apply(Step {
+            index: backup::replay::FIRST_ENTRY.index,
+            asker: None,
+            level: BACKUP_LEVEL,
+            time,
+            operation: CLOSE_TIME,
+            payload: time.to_le_bytes().to_vec(),
+        });
+        twin
+    }
+}
+
+impl Chronicle {
+    /// Gives a group a twin, unless it has one that has applied something.
+    pub(super) fn add_twin(&self, scope: Scope, origin: Origin) {
+        let twins = &mut self.0.borrow_mut().twins;
+        if twins.get(&scope).is_none_or(|twin| twin.steps.is_empty()) {
+            twins.insert(scope, Twin::new(origin));
+        }
+    }
+
+    /// Applies an entry that is new to the twin, and compares it with the replica that has applied it.
+    pub(super) fn compare_write(
+        &self,
+        scope: Scope,
+        (asker, level, command): (Asker, u8, Command<'_>),
+        (reply, digest): (u64, u128),
+    ) {
+        let inner = &mut *self.0.borrow_mut();
+        let twin = inner.twins.get_mut(&scope);
+        let Some(twin) = twin.filter(|twin| twin.last() < command.index) else {
+            return;
+        };
+        let own = twin.apply(Step {
+            index: command.index,
+            asker: Some(asker),
+            level,
+            time: command.time,
+            operation: command.operation,
+            payload: command.payload.to_vec(),
+        });
+        if (xxh3_64(&own), twin.machine.digest()) != (reply, digest) {
+            let index = command.index.0;
+            (inner.broken).get_or_insert(Broken::NotReproduced { scope, index });
+        }
+    }
+
+    /// Compares the reply to a read with the twin's, if the replica has applied as much as the twin.
+    pub(super) fn compare_read(
+        &self,
+        (scope, index): (Scope, u64),
+        (operation, payload): (u8, &[u8]),
+        reply: &[u8],
+    ) {
+        let (inner, mut own) = (&mut *self.0.borrow_mut(), Vec::new());
+        // A replica knows only the marks that it has applied since its start.
+        let is_comparable = |twin: &&Twin| twin.last().0 == index && operation != GET_MARKS;
+        if let Some(twin) = inner.twins.get(&scope).filter(is_comparable) {
+            twin.machine.query(operation, payload, &mut own);
+            if own != reply {
+                let request = operation.into();
+                inner.broken.get_or_insert(Broken::ReadWrong {
+                    scope,
+                    request,
+                    index,
+                });
+            }
+        }
+    }
+
+    /// Calls `look` with the group's twin, or with `ledger` if the group has none.
+    pub(crate) fn whole<T>(
+        &self,
+        scope: Scope,
+        ledger: &Ledger,
+        look: impl FnOnce(&Ledger) -> T,
+    ) -> T {
+        let inner = self.0.borrow();
+        let twin = inner.twins.get(&scope).and_then(|it| it.machine.ledger());
+        look(twin.unwrap_or(ledger))
+    }
+
+    /// Returns the state that a restore of the group must arrive at, if the group has a twin.
+    pub(crate) fn restored_twin(
+        &self,
+        scope: Scope,
+        cut: u64,
+        time: u64,
+    ) -> Option<Sessions<Ledger>> {
+        match self
+            .0
+            .borrow()
+            .twins
+            .get(&scope)?
+            .restored(cut, time)
+            .machine
+        {
+            Machine::Held(sessions) => Some(*sessions),
+            _ => None,
+        }
+    }
+
+    /// Lets the group's twin continue as that of the restored cluster.
+    pub(crate) fn restore_twin(&self, scope: Scope, cut: u64, time: u64) {
+        if let Some(twin) = self.0.borrow_mut().twins.get_mut(&scope) {
+            *twin = twin.restored(cut, time);
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! Reads from a restored ledger, whose old history must all be on the restored node's disk.
+
+use std::collections::BTreeMap;
+
+use raft::ids::Index;
+use raft::old_history::{Conditions, FileError, FileOrder};
+use raft::state_machine::{QuerySlice, StateMachine};
+use shard::manifest::chapter_name;
+use wal::archive::memory::MemoryStore;
+
+use crate::stack::MILLISECOND;
+
+/// The number of rounds of orders after which a read counts as stuck.
+const ROUNDS_MAX: usize = 20_000;
+
+/// Returns the reply to a read, or `None` if the disk lacks something that it needs.
+pub(super) fn read(
+    machine: &mut impl StateMachine,
+    (disk, group): (&MemoryStore, u64),
+    request: (u8, &[u8]),
+) -> Option<Vec<u8>> {
+    let (mut progress, mut reply, mut orders) = (None, Vec::new(), Vec::new());
+    // The restored files must stay as they are, so indexes that are made again go elsewhere.
+    let mut written = BTreeMap::new();
+    let mut conditions = Conditions::default();
+    for _ in 0..ROUNDS_MAX {
+        let spend = &mut |_| true;
+        let slice = QuerySlice::new(Index(0), request, &mut progress, &mut reply, spend);
+        if machine.query_slice(slice).is_some() {
+            return Some(reply);
+        }
+        let old = machine.old_history_mut()?;
+        // A keeper pauses if it finds the progress that an interrupted restore has left.
+        conditions.now += MILLISECOND;
+        old.advance(&conditions, &mut orders);
+        for (token, file, order) in orders.drain(..) {
+            let answer = match order {
+                FileOrder::Read { offset, bytes, .. } => {
+                    let mut whole: Option<Vec<u8>> = written.get(&file).cloned();
+                    disk.edit(chapter_name(group, file), |it| {
+                        _ = whole.get_or_insert(it.clone())
+                    });
+                    let part = |whole: Vec<u8>| whole.into_iter().skip(offset as usize).take(bytes);
+                    whole.map(|whole| part(whole).collect())
+                }
+                FileOrder::Write(mut work) => {
+                    let bytes = written.entry(file).insert_entry(Vec::new()).into_mut();
+                    while !work.next_piece(1 << 16, bytes) {}
+                    Some(Vec::new())
+                }
+                _ => None,
+            };
+            old.answer(token, answer.ok_or(FileError::Missing));
+        }
+    }
+    None
+}
