@@ -37,7 +37,9 @@ mod launcher;
 mod line;
 mod load;
 pub mod options;
+mod payments;
 mod ports;
+pub mod program;
 pub mod progress;
 mod proof;
 pub mod reads;
@@ -65,6 +67,7 @@ pub mod wire;
 mod worker;
 pub mod workload;
 pub mod world;
+pub mod years;
 
 pub use access::Certify;
 pub use error::BenchError;

@@ -207,7 +207,7 @@ fn settle(
 }
 
 /// Returns the disk space of a folder's files, in bytes. A file that vanishes meanwhile counts as 0.
-fn bytes_below(folder: &Path) -> u64 {
+pub(crate) fn bytes_below(folder: &Path) -> u64 {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let bytes = |entry: DirEntry| match entry.metadata() {
         Ok(found) if found.is_dir() => bytes_below(&entry.path()),

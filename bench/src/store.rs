@@ -75,12 +75,17 @@ impl Store {
 
     /// Prepares for `set_away`. It changes the address of a bucket to that of a relay.
     pub(crate) fn allow_outages(&mut self) -> Result<(), BenchError> {
-        let bucket = match &mut self.location {
-            Location::Bucket(bucket) => bucket,
-            Location::Folder(path) => {
-                let file = path.with_extension("away");
-                return std::fs::write(&file, "").map_err(BenchError::file("writing", &file));
-            }
+        let Location::Folder(path) = &self.location else {
+            return self.relay(0.0);
+        };
+        let file = path.with_extension("away");
+        std::fs::write(&file, "").map_err(BenchError::file("writing", &file))
+    }
+
+    /// Changes the address of a bucket to that of a relay with this round-trip time.
+    pub(crate) fn relay(&mut self, round_trip_ms: f64) -> Result<(), BenchError> {
+        let Location::Bucket(bucket) = &mut self.location else {
+            return Ok(());
         };
         let endpoint = bucket.endpoint.as_deref().unwrap_or_default();
         let parts = endpoint.split_once("://");
@@ -90,7 +95,7 @@ impl Store {
             given: format!("a bucket at the endpoint \"{endpoint}\""),
             wanted: "a folder, or a bucket at an endpoint such as http://127.0.0.1:9000, so that a relay can cause outages",
         })?;
-        let relay = Relay::open(server, 1, 0.0)?;
+        let relay = Relay::open(server, 1, round_trip_ms)?;
         bucket.endpoint = Some(format!("{scheme}://{}", relay.address));
         self.relay = Some(relay);
         Ok(())

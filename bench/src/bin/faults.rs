@@ -9,7 +9,7 @@ use bench::faults::{Fault, Trouble};
 use clap::Parser;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Injects machine and disk faults into real node processes, runs operators' procedures on them,
@@ -37,7 +37,7 @@ struct Arguments {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let program = match program(arguments.program.as_deref()) {
+    let program = match bench::program::locate(arguments.program.as_deref()) {
         Ok(program) => program,
         Err(error) => {
             let _ = writeln!(std::io::stderr().lock(), "error: {error}");
@@ -113,48 +113,6 @@ fn table() -> String {
     let line = |fault: &Fault| format!("  {}\n      {} {}\n", fault.name, fault.does, fault.holds);
     let lines: String = Fault::all().map(line).collect();
     format!("Faults, and what must hold in addition to correct ledgers:\n{lines}")
-}
-
-/// Returns the path of the binary that the nodes run.
-fn program(given: Option<&Path>) -> Result<PathBuf, String> {
-    let program = match given {
-        Some(program) => program.to_owned(),
-        None => {
-            build()?;
-            let this = std::env::current_exe()
-                .map_err(|error| format!("cannot find the path of this command: {error}"))?;
-            this.with_file_name("quorate")
-        }
-    };
-    program.canonicalize().map_err(|error| {
-        let place = program.display();
-        format!("{place}: {error}; build it with `cargo build --release -p quorate`, or name another with --program")
-    })
-}
-
-/// Under cargo, builds `quorate` with the profile of this command, so that no stale binary is
-/// tested.
-fn build() -> Result<(), String> {
-    let Some(cargo) = std::env::var_os("CARGO") else {
-        return Ok(());
-    };
-    let mut command = Command::new(cargo);
-    command.args([
-        "build",
-        "--quiet",
-        "--package",
-        "quorate",
-        "--bin",
-        "quorate",
-    ]);
-    if !cfg!(debug_assertions) {
-        command.arg("--release");
-    }
-    match command.status() {
-        Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(format!("quorate could not be built ({status})")),
-        Err(error) => Err(format!("cargo: {error}")),
-    }
 }
 
 /// Writes to standard output. Errors are ignored, because the reader may have closed the pipe.

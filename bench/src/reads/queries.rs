@@ -19,7 +19,8 @@ use zerocopy::{FromZeros, IntoBytes};
 
 use crate::clock::Clock;
 use crate::error::BenchError;
-use crate::reads::books::{AMOUNT, BUSY_ACCOUNT, USER_DATA, scatter};
+use crate::payments::scatter;
+use crate::reads::books::{AMOUNT, BUSY_ACCOUNT, USER_DATA};
 use crate::target::Target;
 
 /// The timeout for connecting and for sending.
