@@ -195,9 +195,9 @@ pub(super) fn accounts(run: &mut Run<'_>) -> Result<(), BenchError> {
         grouped(run.size),
         bytes(size)
     );
-    run.demand(size < 40 * run.size, &text);
+    run.expect(size < 40 * run.size, &text);
     let text = format!("snapshots cost {} bytes a transfer", size / transfers);
-    run.demand(size <= 64 * transfers, &text);
+    run.expect(size <= 64 * transfers, &text);
     let restart = site.restart()?;
     run.expect(
         restart < 120 * SECOND,
