@@ -91,14 +91,7 @@ pub(crate) fn advance<M: StateMachine>(
 ) -> Needs {
     let mut needs = Needs::default();
     if replica.raft.role() != Role::Leader || replica.is_void {
-        for request in replica.recalls.take_all() {
-            (turn.replies).refuse(
-                request.connection,
-                &request.head,
-                Status::NotLeader,
-                replica.raft.leader(),
-            );
-        }
+        redirect_all(replica, turn);
         return needs;
     }
     show_tail(replica);
@@ -156,6 +149,14 @@ pub(crate) fn advance<M: StateMachine>(
     }
     move_horizon(replica, slot, turn, (now, time));
     needs
+}
+
+/// Refuses the writes that wait on a replica which no longer leads.
+fn redirect_all<M>(replica: &mut Replica<M>, turn: &mut Turn) {
+    let leader = replica.raft.leader();
+    for request in replica.recalls.take_all() {
+        (turn.replies).refuse(request.connection, &request.head, Status::NotLeader, leader);
+    }
 }
 
 fn is_still_full<M: StateMachine>(replica: &Replica<M>, parked: &Parked) -> bool {

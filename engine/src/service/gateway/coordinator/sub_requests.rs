@@ -41,6 +41,14 @@ fn is_abroad(sub_request: &SubRequest) -> bool {
     address::cluster(sub_request.group) != 0
 }
 
+/// Returns true if a retry would be refused in the same way.
+const fn is_permanent(status: Status) -> bool {
+    matches!(
+        status,
+        Status::Malformed | Status::TooLarge | Status::UnknownOperation
+    )
+}
+
 impl Coordinator {
     /// Handles the answer to a sub-request. `from` is 0 for a core of this cluster. For the peering
     /// port of a remote region, it is the lower 32 bits of that region's cluster number.
@@ -84,10 +92,7 @@ impl Coordinator {
             self.is_looking = false;
             return;
         }
-        let is_refused = matches!(
-            head.status,
-            Status::Malformed | Status::TooLarge | Status::UnknownOperation
-        );
+        let is_refused = is_permanent(head.status);
         if sub_request.in_flight == SIGN && is_refused {
             self.sub_requests.remove(&head.id);
             return;
