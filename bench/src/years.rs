@@ -31,7 +31,7 @@ pub struct Settings {
     pub data_dir: Option<PathBuf>,
     /// The number of transfers or accounts, in place of the check's own.
     pub size: Option<u64>,
-    /// True if the checks are small, and times and rates have no bounds.
+    /// True if the checks are small, and times, rates and the size of snapshots have no bounds.
     pub is_quick: bool,
 }
 

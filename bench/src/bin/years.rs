@@ -19,7 +19,7 @@ struct Arguments {
     /// The checks to run, one after the other.
     #[arg(required = true, value_name = "CHECK", value_parser = named)]
     checks: Vec<&'static Check>,
-    /// Run a few million transfers, and put no bounds on times and rates.
+    /// Run a few million transfers, and put no bounds on times, rates and the size of snapshots.
     #[arg(long)]
     quick: bool,
     /// Let the nodes use threads, on a machine that does not allow io_uring.

@@ -39,7 +39,7 @@ pub(super) struct Site {
     pub(super) clock: Clock,
 }
 
-/// What a node uses of its machine.
+/// The memory, mappings, file descriptors and disk space that a node's process uses.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Footprint {
     pub(super) resident_bytes: u64,

@@ -139,7 +139,8 @@ impl Wait {
     }
 }
 
-/// Where a replica's history is, and what its readers have cost since the process started.
+/// The number of a replica's rows in memory, on the disk and in the store, and the counters of its
+/// reads since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Report {

@@ -78,7 +78,7 @@ struct PeerPosition {
     doubts: bool,
     /// True if the peer's last report said that it lacks old history.
     lacks_history: bool,
-    /// What this node has last told the peer about its own old history.
+    /// True if the last report that this node sent to the peer said that this node lacks old history.
     told_lacking: bool,
     /// The id that all requests to this peer share, or 0 before the first one. They share it
     /// because a reply may take longer than the interval between requests.

@@ -72,12 +72,12 @@ pub(crate) fn begin<M: StateMachine>(
     Ok(None)
 }
 
-/// What a group's recalls need after a turn.
+/// The work that the shard must schedule for a group's waiting writes after the recall stage.
 #[derive(Default)]
 pub(crate) struct Needs {
-    /// True if one of them can continue at once.
+    /// True if a write may be able to continue at once, so the shard must run another turn.
     pub(crate) turn: bool,
-    /// True if one of them has begun to wait for pages.
+    /// True if a search may have missed pages, so the shard must submit the reads for them.
     pub(crate) pages: bool,
 }
 

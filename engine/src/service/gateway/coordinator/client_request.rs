@@ -38,7 +38,7 @@ pub(super) struct SubRequest {
     pub(super) body: Bytes,
     pub(super) crc: u32,
     pub(super) tries: u32,
-    /// The number of the tries that a core has refused, and that will never be executed.
+    /// The number of tries that a core has refused. A refused copy is never executed.
     pub(super) refusals: u32,
     pub(super) began_at: Time,
     pub(super) state: SubRequestState,
