@@ -17,6 +17,7 @@ pub mod memory;
 pub mod uring;
 
 pub(crate) mod folder;
+pub(crate) mod lock;
 
 mod ahead;
 mod filler;

@@ -6,11 +6,11 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FlockOperation, flock};
 use thiserror::Error;
 
 use crate::block::buffer::Buffer;
 use crate::device::folder::{self, LOCK_NAME};
+use crate::device::lock::Lock;
 use crate::device::{Action, DeviceError, Source};
 use crate::error::WalError;
 use crate::identity::Identity;
@@ -76,17 +76,14 @@ pub struct FileInfo {
 struct ReadOnly {
     files: Vec<(u32, File)>,
     segment_bytes: u64,
-    _lock: Option<File>,
+    _lock: Option<Lock>,
 }
 
 impl ReadOnly {
     fn open(path: &Path) -> Result<(Self, Vec<FileInfo>), DeviceError> {
         let fail = |error: std::io::Error| DeviceError::from_io(Action::List, None, &error);
         let lock = File::open(path.join(LOCK_NAME)).ok();
-        if let Some(lock) = &lock {
-            flock(lock, FlockOperation::NonBlockingLockExclusive)
-                .map_err(|_| DeviceError::Locked)?;
-        }
+        let lock = lock.map(Lock::take).transpose()?;
         let mut found = Self {
             files: Vec::new(),
             segment_bytes: 0,

@@ -7,14 +7,14 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustix::fs::{FlockOperation, Mode, OFlags, flock};
+use rustix::fs::{Mode, OFlags};
 
 use crate::block::buffer::Buffer;
+use crate::device::lock::Lock;
 #[cfg(target_os = "linux")]
 use crate::device::marks::FolderMarks;
 use crate::device::{Action, DeviceError, UNREADABLE};
@@ -51,7 +51,7 @@ pub(crate) struct Folder {
     /// True if files are opened for direct I/O, which bypasses the page cache.
     pub(crate) direct: bool,
     files: Vec<Option<Arc<File>>>,
-    lock: File,
+    pub(crate) lock: Lock,
     /// The storage for the marks, until the log takes it.
     marks: Option<Box<dyn MarkStore>>,
 }
@@ -63,12 +63,6 @@ impl std::fmt::Debug for Folder {
 }
 
 impl Folder {
-    /// Returns the descriptor of the lock file, so that io_uring can hold the lock while its writes
-    /// are in flight.
-    pub(crate) fn lock_fd(&self) -> RawFd {
-        self.lock.as_raw_fd()
-    }
-
     /// Opens or creates the folder, locks it, opens its files and removes unfinished ones.
     pub(crate) fn open(path: &Path, segment_bytes: u64, direct: bool) -> Result<Self, DeviceError> {
         let open = |error: io::Error| DeviceError::from_io(Action::Open, None, &error);
@@ -79,10 +73,7 @@ impl Folder {
             .write(true)
             .open(path.join(LOCK_NAME))
             .map_err(open)?;
-        flock(&lock, FlockOperation::NonBlockingLockExclusive).map_err(|errno| match errno {
-            rustix::io::Errno::WOULDBLOCK => DeviceError::Locked,
-            _ => DeviceError::from_errno(Action::Open, None, errno.raw_os_error()),
-        })?;
+        let lock = Lock::take(lock)?;
         let mut folder = Self {
             path: path.to_path_buf(),
             segment_bytes,

@@ -131,7 +131,7 @@ impl UringDevice {
         let filler = filler.map_err(|error| DeviceError::from_io(Action::Open, None, &error))?;
         // If the process is killed, the ring keeps the lock file open until its writes have ended.
         // So nobody can open the log while one of our writes may still land in it.
-        let places = register_places(&ring, folder.lock_fd())
+        let places = register_places(&ring, folder.lock.fd())
             .map_err(|error| DeviceError::from_io(Action::Ring, None, &error))?;
         let mut device = Self {
             ring,
@@ -465,8 +465,9 @@ impl Drop for UringDevice {
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(_) => {
-                    // The kernel may still use the memory, so leak it.
+                    // The kernel may still use the memory, so leak it. The ring keeps the lock.
                     self.flight.drain(..).for_each(std::mem::forget);
+                    self.folder.lock.leave_to_copies();
                     return;
                 }
             }
@@ -476,8 +477,7 @@ impl Drop for UringDevice {
                 }
             }
         }
-        // No write is in flight, so release the lock without waiting for the ring's teardown.
-        let _ = self.ring.submitter().register_files_update(LOCK, &[-1]);
+        // No write is in flight, so the folder may release its lock before the ring's teardown.
     }
 }
 
