@@ -16,7 +16,7 @@ pub const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub const WAITING_REQUESTS_MAX: usize = 64 * 1024;
 
 /// The size from which a snapshot is taken again only when the log has grown by twice as much.
-pub const SNAPSHOT_BYTES_DEAR: u64 = 256 * 1024 * 1024;
+pub const LARGE_SNAPSHOT_BYTES: u64 = 256 * 1024 * 1024;
 
 /// The maximum number of writes of one group that wait for old history.
 pub const RECALLS_MAX: usize = 512;

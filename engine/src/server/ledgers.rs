@@ -57,10 +57,11 @@ impl Memory {
             self.history_cache.map_or(2 * share, |bytes| bytes.0) / u64::from(layout.cores);
         let caches =
             Vec::from_iter((0..layout.cores).map(|_| PageCache::new(cache_bytes as usize)));
+        let layout = layout.clone();
         move |group| {
             let mut ledger = Ledger::new(limits).expect("the limits are within `ROWS_MAX`");
             ledger.grow_to(growth);
-            ledger.read_through(caches[(group.0 % caches.len() as u64) as usize].clone());
+            ledger.read_through(caches[usize::from(layout.core_of(group))].clone());
             if let Some(source) = &self.accounts {
                 ledger.draw_accounts_from(Arc::clone(source));
             }

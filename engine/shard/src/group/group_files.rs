@@ -65,9 +65,9 @@ impl GroupFiles {
 
     /// Returns true if the newest snapshot is large, and the log has not yet grown by twice its size.
     /// A transfer takes at most 128 bytes of log, so waiting keeps snapshots at 64 bytes a transfer.
-    pub(crate) fn is_snapshot_dear(&self) -> bool {
+    pub(crate) fn is_snapshot_premature(&self) -> bool {
         let bytes = self.manifest.as_ref().map_or(0, |one| one.image.length);
-        bytes >= crate::limits::SNAPSHOT_BYTES_DEAR && self.log_bytes < 2 * bytes
+        bytes >= crate::limits::LARGE_SNAPSHOT_BYTES && self.log_bytes < 2 * bytes
     }
 
     /// Returns true if the manifest names chapters that the state machine does not have.

@@ -77,7 +77,7 @@ impl LogSpace {
         let replica = &mut context.groups.replicas[slot as usize];
         let manifest = replica.files.manifest.as_ref();
         let covered = manifest.map_or(0, |manifest| manifest.last.index.0);
-        if covered < last && (presses || !replica.files.is_snapshot_dear()) {
+        if covered < last && (presses || !replica.files.is_snapshot_premature()) {
             snapshots.maintenance.want_snapshot(slot, replica);
         }
         let wanted = if presses {

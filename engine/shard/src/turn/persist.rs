@@ -197,7 +197,7 @@ impl WriteQueue {
                 Ok(()) => {
                     let grown = self.snapshot_bytes > 0
                         && replica.files.log_bytes >= self.snapshot_bytes
-                        && !replica.files.is_snapshot_dear();
+                        && !replica.files.is_snapshot_premature();
                     let files = &mut replica.files;
                     if grown && !files.wants_snapshot && !files.is_plain {
                         files.wants_snapshot = true;

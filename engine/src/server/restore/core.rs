@@ -24,6 +24,16 @@ use crate::storage::log;
 /// The function that creates the empty state machine of a group.
 pub(super) type NewMachine<'a> = &'a (dyn Fn(u64) -> Sessions<Ledger> + Sync);
 
+/// Where a core's groups must get to, and what is done on the way.
+#[derive(Clone, Copy)]
+pub(super) struct Goal<'a> {
+    pub(super) route: &'a Route,
+    /// True if each group is compared with its mark at the end.
+    pub(super) verifies: bool,
+    /// True if the old history is copied to the disk, instead of being left in the store.
+    pub(super) copies_old_history: bool,
+}
+
 /// One core of the node that is being restored.
 pub(super) struct Core {
     number: u16,
@@ -76,23 +86,24 @@ impl Core {
         Ok(bytes)
     }
 
-    /// Brings the core's groups to the route's time. If `verifies`, each is also compared with its mark.
+    /// Brings the core's groups to the time of the goal's route.
     pub(super) fn advance(
         &mut self,
-        (route, verifies, is_in_place): (&Route, bool, bool),
+        goal: Goal<'_>,
         machine: NewMachine<'_>,
         progress: &dyn Fn(u64),
     ) -> Result<(), ReplayError> {
+        let route = goal.route;
         let source = self.source.as_mut().expect("the core was given a source");
         source.run(async |store| {
-            let mut files =
-                Files::new(store, &mut self.archive, progress).copying_old_history(!is_in_place);
+            let mut files = Files::new(store, &mut self.archive, progress)
+                .copying_old_history(goal.copies_old_history);
             for replay in &mut self.replays {
                 let part = &route.groups[replay.group() as usize];
                 replay
                     .advance(&mut files, &machine, part, route.time)
                     .await?;
-                if verifies {
+                if goal.verifies {
                     replay.verify(&mut files, &machine, part).await?;
                 }
             }

@@ -15,7 +15,7 @@ use shard::sessions::Sessions;
 use wal::archive::folder::ArchiveThread;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::core::{Core, NewMachine};
+use super::core::{Core, Goal, NewMachine};
 use super::record::{self, Backup, Record};
 use super::source::Source;
 use super::{Progress, Report, RestoreFailure, RestoreOptions};
@@ -192,7 +192,11 @@ impl<'a> Run<'a> {
             report(Progress::Working { time, done, total });
         };
         progress(0);
-        let goal = (route, self.finishes, self.options.is_in_place);
+        let goal = Goal {
+            route,
+            verifies: self.finishes,
+            copies_old_history: !self.options.is_in_place,
+        };
         self.on_all_cores(|core, machine| core.advance(goal, machine, &progress))
     }
 
