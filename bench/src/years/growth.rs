@@ -12,6 +12,9 @@ use crate::text::{bytes, duration, grouped, short};
 const SECOND: u64 = 1_000_000_000;
 const GB: u64 = 1_000_000_000;
 
+/// The number of restarts of which a full run takes the median.
+const RESTARTS: usize = 7;
+
 /// The flags of a node whose log leaves the store again soon, so that a small disk holds a long run.
 const FLAGS: &str = "--cold-disk=4GiB --snapshot-after=1GiB --log-keep=2GiB --cold-compression=lz4 \
     --cold-retention=expire:20s --cold-chores-every=10s --cold-grace=60s";
@@ -70,18 +73,31 @@ fn stretch(run: &Run<'_>, site: &Site, books: &mut Books, end: u64) -> Result<St
     Ok(stretch)
 }
 
-/// Returns the median time of three restarts directly after a snapshot, so that every measurement
-/// replays as little log.
-fn restart_ns(site: &mut Site, books: &mut Books) -> Result<u64, BenchError> {
+/// Restarts the node directly after each of its next snapshots, and returns the median time.
+///
+/// A restart reads the log and the snapshot. Under full load their sizes differ by a factor of two
+/// from one snapshot to the next, so that a single restart says little.
+fn restart_ns(run: &Run<'_>, site: &mut Site, books: &mut Books) -> Result<u64, BenchError> {
     let snapshots = |site: &Site| site.number(0, "/counters/images");
-    let before = snapshots(site);
-    while snapshots(site) == before {
-        books.fill(books.next + 4 * CHAPTER, || ())?;
-        site.forget();
+    let mut times = Vec::new();
+    for _ in 0..if run.settings.is_quick { 2 } else { RESTARTS } {
+        let before = snapshots(site);
+        while snapshots(site) == before {
+            books.fill(books.next + 4 * CHAPTER, || ())?;
+            site.forget();
+        }
+        let time = site.restart()?;
+        run.note(&format!(
+            "{:>13} transfers: a restart takes {} and {} of processor time, and reads {} from the disk",
+            grouped(books.next),
+            duration(time),
+            duration(site.processor_ns()),
+            bytes(site.disk_read_bytes()),
+        ));
+        times.push(time);
     }
-    let mut times = [site.restart()?, site.restart()?, site.restart()?];
     times.sort_unstable();
-    Ok(times[1])
+    Ok(times[times.len() / 2])
 }
 
 pub(super) fn rising(run: &mut Run<'_>) -> Result<(), BenchError> {
@@ -93,7 +109,7 @@ pub(super) fn rising(run: &mut Run<'_>) -> Result<(), BenchError> {
         let last = stretch(run, &site, &mut books, end)?;
         peak = peak.max(last.peak);
         if nth == 2 || nth == 40 {
-            measured.push((last, restart_ns(&mut site, &mut books)?));
+            measured.push((last, restart_ns(run, &mut site, &mut books)?));
         }
     }
     let kept = if run.settings.is_quick {

@@ -224,6 +224,15 @@ impl Site {
         ticks * 1_000_000_000 / rustix::param::clock_ticks_per_second()
     }
 
+    /// Returns the bytes that the first node has read from the disk since its start.
+    pub(super) fn disk_read_bytes(&self) -> u64 {
+        let counts = format!("/proc/{}/io", self.nodes.pid(0).as_raw_nonzero());
+        let counts = text_of(Path::new(&counts));
+        let mut lines = counts.lines();
+        let read = lines.find_map(|line| line.strip_prefix("read_bytes: ")?.parse().ok());
+        read.unwrap_or(0)
+    }
+
     /// Deletes most of the old history from a store in a folder, so that a small disk holds a long
     /// run. The checks ask only for rows that are kept. The names are those of `docs/formats-backup.md`.
     pub(super) fn forget(&self) {
