@@ -1,15 +1,19 @@
 //! The rules of the operations that write: each validates an event and applies it to the tables.
 
+mod amendments;
 pub(crate) mod batch;
 pub mod capacity;
 pub(crate) mod create_accounts;
 pub(crate) mod create_transfers;
 pub(crate) mod credit_limits;
+mod enforcement;
 pub(crate) mod escrow;
 pub(crate) mod expiry;
 pub mod imported;
 mod intents;
 pub(crate) mod new_transfer;
 pub(crate) mod resolution;
+mod rulings;
 pub(crate) mod transactions;
 pub(crate) mod undo_log;
+mod versions;

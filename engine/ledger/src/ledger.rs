@@ -11,6 +11,7 @@
 //! - A command that cannot be parsed changes nothing and has an empty reply. `admit` keeps such
 //!   commands out of the log, but a replica must not stop if one gets in anyway.
 
+mod callers;
 mod marks;
 mod old_history;
 mod reads;
@@ -19,8 +20,10 @@ mod recall;
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 
+use raft::caller::{self, Caller};
 use raft::ids::Index;
 use raft::old_history::{OldHistory, Recall};
+use raft::residency::Residency;
 use raft::sender::Sender;
 use raft::state_machine::{
     Admission, BackupMark, ChapterBytes, ChapterWork, Command, Handover, QueryCost, QueryProgress,
@@ -50,11 +53,12 @@ use crate::query::audit::{Audit, Totals};
 use crate::records::account::Account;
 use crate::records::limits::{
     AHEAD_MAX, BACKUP_LEVEL, COMMAND_TIME_MAX, CREDIT_LIMITS_LEVEL, HORIZON_LEVEL, LANES_LEVEL,
-    LONG_BOOKS_LEVEL, Limits, LimitsError, PACKING_LEVEL, SAFE_RETRIES_LEVEL, SPARSE_LEVEL,
-    TRANSACTIONS_LEVEL,
+    LONG_BOOKS_LEVEL, Limits, LimitsError, PACKING_LEVEL, RULES_LEVEL, SAFE_RETRIES_LEVEL,
+    SPARSE_LEVEL, TRANSACTIONS_LEVEL,
 };
 use crate::records::mark::Marks;
 use crate::records::mutants::{Mutant, is_planted};
+use crate::records::status::CreateResult;
 use crate::records::transaction::{Answer, Context, Reserve, State, addresses_a_gate};
 use crate::records::transfer::Transfer;
 use crate::tables::books::Books;
@@ -75,6 +79,9 @@ pub struct Ledger {
     /// the group's level.
     own_lane: Lane,
     keeps_lane: bool,
+    /// The numbers of the group and of its cluster, which only `admit` uses.
+    group: u64,
+    cluster: Option<u64>,
     digest: Digest,
     undo_log: UndoLog,
     snapshot: Option<Box<Snapshot>>,
@@ -138,6 +145,8 @@ impl Ledger {
             timestamp: 0,
             own_lane: Lane::ALL,
             keeps_lane: false,
+            group: 0,
+            cluster: None,
             digest: Digest::default(),
             undo_log: UndoLog::default(),
             snapshot: None,
@@ -208,7 +217,7 @@ impl Ledger {
     #[must_use]
     pub fn audit(&self) -> Audit {
         let mut reply = Vec::new();
-        self.read(&Read::Audit(()), &[], &mut reply);
+        self.read(&Read::Audit(()), None, &[], &mut reply);
         Audit::read_from_bytes(&reply).expect("the reply is one audit")
     }
 
@@ -254,10 +263,19 @@ impl Ledger {
             .starting(time.min(COMMAND_TIME_MAX).max(earliest))
     }
 
+    /// Brings a version of the rules into force if it is due for a command at `time`, which uses one
+    /// timestamp. Returns the timestamps after that.
+    fn switch_rules(&mut self, time: u64) -> Timestamps {
+        let times = self.times(time);
+        let switches = usize::from(self.books.switch_rules(&mut self.digest, times.first));
+        self.took(times, switches);
+        times.after(switches)
+    }
+
     /// Starts a command at `time` and expires the pending transfers that are due. Returns the
     /// timestamps for the command's events.
     fn begin(&mut self, time: u64) -> Timestamps {
-        let times = self.times(time);
+        let times = self.switch_rules(time);
         if self.books.accounts.is_elsewhere() {
             self.books.accounts.begin_command();
             self.books.fetch_due(times.first);
@@ -284,14 +302,14 @@ impl Ledger {
                 self.took(times, events.len());
             }
             Write::CreateTransfers(events) => self.create_transfers(events, time, reply),
-            Write::SetCreditLimits(events) => {
-                let times = self.begin(time);
-                for (place, event) in events.iter().enumerate() {
-                    let at = times.at(place);
-                    let result = self.books.set_limit(&mut self.digest, event, at);
-                    reply.extend_from_slice(result.as_bytes());
-                }
-                self.took(times, events.len());
+            Write::SetCreditLimits(events) => self.run_each(events, time, reply, Books::set_limit),
+            Write::PutRules(_) | Write::AdoptRules(_) | Write::AmendAccounts(_)
+                if self.level() < RULES_LEVEL => {}
+            Write::AmendAccounts(events) => self.run_each(events, time, reply, Books::amend),
+            Write::PutRules(version) | Write::AdoptRules(version) => {
+                self.run_each(&[version], time, reply, |books, digest, version, at| {
+                    CreateResult::new(at, books.put_rules(digest, version, at).number())
+                });
             }
             Write::Reserve(asked) => {
                 let seen = asked.iter().map(|(head, _)| head.after.get());
@@ -333,8 +351,41 @@ impl Ledger {
         self.digest.answered(&reply[start..]);
     }
 
+    /// Executes a command whose events are independent of each other, and use one timestamp each.
+    fn run_each<E>(
+        &mut self,
+        events: &[E],
+        time: u64,
+        reply: &mut Vec<u8>,
+        execute: impl Fn(&mut Books, &mut Digest, &E, u64) -> CreateResult,
+    ) {
+        let times = self.begin(time);
+        for (place, event) in events.iter().enumerate() {
+            let result = execute(&mut self.books, &mut self.digest, event, times.at(place));
+            reply.extend_from_slice(result.as_bytes());
+        }
+        self.took(times, events.len());
+    }
+
+    /// Applies a command whose payload has no name in it.
+    fn apply_by(&mut self, caller: Option<Caller>, command: Command<'_>, reply: &mut Vec<u8>) {
+        match Request::parse(command.operation, command.payload) {
+            Ok(Request::Write(request)) => {
+                match caller {
+                    _ if !self.must_name(command.operation) => {}
+                    Some(caller) => self.books.rules.act_for(caller),
+                    None => return,
+                }
+                self.write_and_note(&request, command, reply);
+                self.books.rules.acting = None;
+            }
+            Ok(Request::Read(request)) => self.read(&request, caller, command.payload, reply),
+            Err(_) => self.apply_own(command.operation, command.payload),
+        }
+    }
+
     fn create_transfers(&mut self, events: &[Transfer], time: u64, reply: &mut Vec<u8>) {
-        let mut times = self.times(time);
+        let mut times = self.switch_rules(time);
         // A session has already found that its request need not wait, so expiries that could change
         // that are left to the next command.
         if !self.books.expiries_could_hold(events, times.first) {
@@ -430,6 +481,8 @@ impl Ledger {
         let cache = self.cache.take();
         *self = Self {
             own_lane: self.own_lane,
+            group: self.group,
+            cluster: self.cluster,
             growth: self.growth,
             ..Self::empty(self.limits, self.hasher)
         };
@@ -496,6 +549,7 @@ fn demands(request: &Write<'_>) -> (u8, bool) {
         Write::SetCreditLimits(_) => (CREDIT_LIMITS_LEVEL, true),
         Write::MarkMoment(_) => (BACKUP_LEVEL, false),
         Write::RaiseLimits(_) => (LONG_BOOKS_LEVEL, false),
+        Write::PutRules(_) | Write::AdoptRules(_) | Write::AmendAccounts(_) => (RULES_LEVEL, true),
     }
 }
 
@@ -513,10 +567,12 @@ impl StateMachine for Ledger {
     raft::former_methods!();
 
     fn admit(&self, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
+        let (caller, operation, payload) = caller::split(operation, payload);
         let request = Request::parse(operation, payload).map_err(|error| match error {
             InstructionError::UnknownOperation(_) => Refusal::UnknownOperation,
             _ => Refusal::MalformedBody,
         })?;
+        self.screen(caller, &request)?;
         let Request::Write(request) = request else {
             return Ok(Admission::Read);
         };
@@ -598,11 +654,32 @@ impl StateMachine for Ledger {
     }
 
     fn apply(&mut self, command: Command<'_>, reply: &mut Vec<u8>) {
-        match Request::parse(command.operation, command.payload) {
-            Ok(Request::Write(request)) => self.write_and_note(&request, command, reply),
-            Ok(Request::Read(request)) => self.read(&request, command.payload, reply),
-            Err(_) => self.apply_own(command.operation, command.payload),
-        }
+        let (caller, operation, payload) = caller::split(command.operation, command.payload);
+        self.apply_by(
+            caller,
+            Command {
+                operation,
+                payload,
+                ..command
+            },
+            reply,
+        );
+    }
+
+    fn needs_caller(&self, operation: u8) -> bool {
+        self.must_name(operation)
+    }
+
+    fn apply_named(&mut self, caller: Caller, command: Command<'_>, reply: &mut Vec<u8>) {
+        self.apply_by(Some(caller), command, reply);
+    }
+
+    fn take_sites(&mut self) -> u8 {
+        std::mem::take(&mut self.books.rules.sites)
+    }
+
+    fn residency(&self) -> Option<&dyn Residency> {
+        self.books.rules.exists().then_some(&self.books.rules)
     }
 
     fn level(&self) -> u8 {
@@ -617,7 +694,7 @@ impl StateMachine for Ledger {
     }
 
     fn assign_group(&mut self, group: u64, groups: u64) {
-        self.own_lane = Lane::of(group, groups);
+        (self.own_lane, self.group) = (Lane::of(group, groups), group);
     }
 
     fn raise(&mut self, level: u8) {
@@ -645,8 +722,9 @@ impl StateMachine for Ledger {
     }
 
     fn query(&self, operation: u8, payload: &[u8], reply: &mut Vec<u8>) {
+        let (caller, operation, payload) = caller::split(operation, payload);
         if let Ok(Request::Read(request)) = Request::parse(operation, payload) {
-            self.read(&request, payload, reply);
+            self.read(&request, caller, payload, reply);
         }
     }
 
@@ -673,7 +751,7 @@ impl StateMachine for Ledger {
         if self.growth.is_some() && self.books.needs(&self.grown()) {
             return Some((self.time(), operation::RAISE_LIMITS));
         }
-        self.next_expiry().map(|at| (at, operation::PULSE))
+        self.books.next_due().map(|at| (at, operation::PULSE))
     }
 
     fn due_body(&self, operation: u8) -> Vec<u8> {
@@ -884,6 +962,7 @@ impl StateMachine for Ledger {
     }
 
     fn recall(&mut self, operation: u8, payload: &[u8], progress: &mut QueryProgress) -> Recall {
+        let (_, operation, payload) = caller::split(operation, payload);
         self.recall_rows(operation, payload, progress)
     }
 

@@ -40,8 +40,8 @@ pub use crate::records::mark;
 #[cfg(feature = "mutants")]
 pub use crate::records::mutants;
 pub use crate::records::{
-    account, change, credit_limit, filter, limits, payment, period, selection, status, transaction,
-    transfer,
+    account, amendment, change, credit_limit, filter, limits, payment, period, regime, selection,
+    status, transaction, transfer,
 };
 pub use crate::tables::horizon::{MOVE_HORIZON, RECALL};
 pub use crate::tables::partners;

@@ -115,6 +115,7 @@ pub mod records {
     pub use crate::execute::capacity::{Capacity, Reserved, TableRows};
     pub use crate::query::audit::Audit;
     pub use crate::records::account::{Account, AccountBalance};
+    pub use crate::records::amendment::Amendment;
     pub use crate::records::change::{Change, ChangeEvent, ChangeEventsFilter, ChangesFilter};
     pub use crate::records::credit_limit::{CreditLimit, CreditLimitFilter};
     pub use crate::records::filter::{AccountFilter, QueryFilter, TransferFilter};

@@ -3,4 +3,5 @@
 pub(crate) mod chapter_writer;
 pub(crate) mod gathering;
 pub(crate) mod restore;
+mod saved_rules;
 pub mod snapshot;

@@ -10,6 +10,7 @@ pub(crate) mod changes;
 pub(crate) mod credit_limits;
 pub(crate) mod payments;
 pub(crate) mod periods;
+pub(crate) mod trail;
 pub(crate) mod transactions;
 pub(crate) mod transfers;
 mod walk;

@@ -3,6 +3,7 @@
 //! These are plain data with fixed byte layouts. They depend on no other part of the ledger.
 
 pub mod account;
+pub mod amendment;
 pub mod change;
 pub mod credit_limit;
 pub mod filter;
@@ -14,6 +15,7 @@ pub mod mutants;
 pub(crate) mod mutants;
 pub mod payment;
 pub mod period;
+pub mod regime;
 pub(crate) mod row;
 pub mod selection;
 pub mod status;

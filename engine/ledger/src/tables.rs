@@ -1,5 +1,5 @@
 //! The tables of one group, which together are its books: accounts, transfers, pending transfers,
-//! credit limits and open transactions. They store and find rows, and validate nothing.
+//! credit limits, open transactions and rules. They store and find rows, and validate nothing.
 
 pub(crate) mod account_table;
 pub(crate) mod books;
@@ -15,4 +15,7 @@ pub(crate) mod open_transactions;
 pub(crate) mod outcomes;
 pub mod partners;
 pub(crate) mod pending;
+pub(crate) mod regime;
+pub(crate) mod totals;
+pub(crate) mod trail;
 pub(crate) mod transfer_table;

@@ -40,5 +40,8 @@ pub const CERTIFIED_ORIGINS_LEVEL: u8 = 5;
 /// The first level at which a group has a horizon, below which its history is not mapped.
 pub const HORIZON_LEVEL: u8 = 5;
 
+/// The first level at which a group accepts rules, and its entries may name their callers.
+pub const RULES_LEVEL: u8 = 5;
+
 /// The highest level that this version supports.
 pub const LEVEL_MAX: u8 = 5;

@@ -30,6 +30,7 @@
     reason = "the deprecated features keep working for the programs that use them"
 )]
 
+pub mod caller;
 pub mod change;
 pub mod config;
 #[deprecated(
@@ -58,6 +59,7 @@ pub mod quorum_read;
 pub mod raft;
 pub mod rare;
 pub mod requests;
+pub mod residency;
 pub mod sender;
 pub mod state_machine;
 pub mod steering;

@@ -9,8 +9,10 @@ use std::any::Any;
 use std::fmt;
 use std::sync::Arc;
 
+use crate::caller::Caller;
 use crate::ids::Index;
 use crate::old_history::{OldHistory, Recall};
+use crate::residency::Residency;
 use crate::sender::Sender;
 
 /// One committed entry, borrowed while the state machine applies it. The payload is the bytes that
@@ -188,6 +190,34 @@ pub trait StateMachine {
     fn apply_for(&mut self, asker: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
         let _ = asker;
         self.apply(command, reply);
+    }
+
+    /// Returns whether a request with this operation must name its caller; see [`crate::caller`]. The
+    /// result must depend only on the log, and never change back to false.
+    ///
+    /// Applying an entry that needs a name and has none must change nothing. Its client is told to
+    /// send the request again.
+    fn needs_caller(&self, operation: u8) -> bool {
+        let _ = operation;
+        false
+    }
+
+    /// Applies a command as [`StateMachine::apply`] does if the command names this caller. A wrapper
+    /// uses it to pass parts of a payload on without copying them.
+    fn apply_named(&mut self, caller: Caller, command: Command<'_>, reply: &mut Vec<u8>) {
+        let _ = caller;
+        self.apply(command, reply);
+    }
+
+    /// Returns the number of sites that must have the entry that was applied last before it is
+    /// answered, or 0 if a commit is enough. It is called once after each entry.
+    fn take_sites(&mut self) -> u8 {
+        0
+    }
+
+    /// Returns the limits on where the group's data may be, if there are any.
+    fn residency(&self) -> Option<&dyn Residency> {
+        None
     }
 
     /// Informs the state machine of its group's number and of the number of groups in the cluster.

@@ -15,6 +15,9 @@
 //! - A change of a credit limit is stored like a spent id. The account is on the debit side,
 //!   `amount` is the limit, `user_data_64` is the time, and `pending_id` is 1 + the row of the
 //!   previous change.
+//! - A row of the audit trail is stored like a spent id too, and no client sees it. If its id is 0,
+//!   the bytes between the id and the flags are part of a record. Otherwise it is the *key* that leads
+//!   to the record after it, with a fingerprint on the credit side and the time in `user_data_64`.
 
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -25,6 +28,12 @@ use crate::records::transfer::{Transfer, TransferFlags};
 
 /// The bit in the `user_data_64` of a transaction's record that says that it has an [`Ending`].
 const HAS_ENDING: u64 = 1 << 63;
+
+/// The place in a row at which its part of a record of the audit trail begins, and that part's size.
+const TRAIL_START: usize = size_of::<u128>();
+pub(crate) const TRAIL_BYTES: usize = core::mem::offset_of!(Transfer, flags) - TRAIL_START;
+/// The flag of the first row of such a record.
+const TRAIL_FIRST: TransferFlags = TransferFlags::LINKED;
 
 /// The kind of a row in the transfer table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,9 +120,53 @@ impl EventRow {
         row
     }
 
+    /// Builds a row with up to [`TRAIL_BYTES`] of a record of the audit trail.
+    pub(crate) fn trail(bytes: &[u8], is_first: bool, timestamp: u64) -> Self {
+        let mut row = Self::spent(0, timestamp);
+        row.mark(TransferFlags::TRAIL);
+        if is_first {
+            row.mark(TRAIL_FIRST);
+        }
+        row.as_mut_bytes()[TRAIL_START..][..bytes.len()].copy_from_slice(bytes);
+        row
+    }
+
+    /// Builds the key of the record that is made at the time `at`.
+    pub(crate) fn trail_key(id: u128, fingerprint: u128, at: u64, timestamp: u64) -> Self {
+        let mut row = Self::spent(id, timestamp);
+        row.mark(TransferFlags::TRAIL);
+        (row.0.credit_account_id, row.0.user_data_64) = (fingerprint.into(), at.into());
+        row
+    }
+
+    /// Returns the fingerprint and the time of a key, or `None` for any other row.
+    pub(crate) fn as_trail_key(&self) -> Option<(u128, u64)> {
+        let is_key = self.has(TransferFlags::TRAIL) && self.has_id();
+        is_key.then(|| (self.0.credit_account_id.get(), self.0.user_data_64.get()))
+    }
+
+    pub(crate) fn begins_trail_record(&self) -> bool {
+        self.has(TransferFlags::TRAIL) && self.has(TRAIL_FIRST)
+    }
+
+    pub(crate) fn trail_bytes(&self) -> &[u8] {
+        &self.as_bytes()[TRAIL_START..][..TRAIL_BYTES]
+    }
+
+    /// Returns whether the row is a spent id that does not belong to the audit trail.
+    fn is_plain_spent(&self) -> bool {
+        self.kind() == RowKind::Spent && !self.has(TransferFlags::TRAIL)
+    }
+
+    /// Returns whether the row has an id, by which the indexes find it.
+    #[inline]
+    pub(crate) fn has_id(&self) -> bool {
+        self.kind() != RowKind::Expiry && !(self.has(TransferFlags::TRAIL) && self.0.id == 0)
+    }
+
     /// Returns the change of a credit limit that this row stores, or `None` for any other row.
     pub(crate) fn as_limit(&self) -> Option<CreditLimit> {
-        let is_limit = self.kind() == RowKind::Spent && self.0.debit_account_id.get() != 0;
+        let is_limit = self.is_plain_spent() && self.0.debit_account_id.get() != 0;
         is_limit.then_some(CreditLimit {
             id: self.0.id,
             account_id: self.0.debit_account_id,
@@ -133,7 +186,7 @@ impl EventRow {
     /// Returns the transaction record that this row stores, or `None` for any other row.
     pub(crate) fn as_record(&self) -> Option<Record> {
         let (status, events) = (self.0.user_data_32.get(), self.0.timeout.get());
-        let is_record = self.kind() == RowKind::Spent && (status != 0 || events != 0);
+        let is_record = self.is_plain_spent() && (status != 0 || events != 0);
         is_record.then(|| Record {
             refusal: (status != 0).then_some((self.0.user_data_64.get() as u32, status)),
             first_group: self.0.user_data_128.get() as u64,
@@ -152,7 +205,7 @@ impl EventRow {
 
     /// Returns whether the row is a transaction's record from level 5 on, which no client sees.
     pub(crate) fn ends_intent(&self) -> bool {
-        self.kind() == RowKind::Spent
+        self.is_plain_spent()
             && self.0.debit_account_id == 0
             && self.0.user_data_64.get() & HAS_ENDING != 0
     }

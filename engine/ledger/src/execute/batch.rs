@@ -92,7 +92,7 @@ pub(crate) trait Creation {
     fn chain_ends(&mut self, broken: bool);
 
     /// Handles a refused event. It is called after the event's chain has been rolled back.
-    fn refused(&mut self, event: &Self::Event, status: Self::Status);
+    fn refused(&mut self, event: &Self::Event, status: Self::Status, at: u64);
 }
 
 /// The state of the linked chain that the event loop is currently executing.
@@ -145,7 +145,7 @@ pub(crate) fn run<C: Creation>(
                 );
                 chain = Chain::Broken;
             }
-            creation.refused(event, outcome.status);
+            creation.refused(event, outcome.status, at);
         }
         let record = CreateResult::new(outcome.timestamp, outcome.status.number());
         reply.extend_from_slice(record.as_bytes());

@@ -1,6 +1,10 @@
 //! The validation and execution of `create_accounts`, with the rules in their order of precedence.
 
+use rules::rights::Right;
+use rules::trail::Subject;
+
 use crate::execute::batch::{Creation, Head, Outcome};
+use crate::execute::enforcement::account_facts;
 use crate::execute::imported;
 use crate::memory::account_state::AccountState;
 use crate::records::account::{Account, AccountFlags};
@@ -34,8 +38,29 @@ impl Creation for AccountCreation<'_> {
     fn create(&mut self, _place: usize, event: &Account, at: u64) -> Outcome<CreateAccountStatus> {
         let timestamp = match judge(self.books, event, at) {
             Ok(timestamp) => timestamp,
-            Err((status, timestamp)) => return Outcome { status, timestamp },
+            Err((status, timestamp)) => {
+                let status = self.disclosed(event, status);
+                return Outcome { status, timestamp };
+            }
         };
+        let (id, ledger) = (event.id.get(), event.ledger.get());
+        if !self.books.rules.allows(Right::Open, ledger) {
+            // TigerBeetle has no other status that blames an account's ledger.
+            let (facts, status) = (
+                account_facts(id, id, ledger, 0),
+                CreateAccountStatus::LedgerMustNotBeZero,
+            );
+            (self.books.rules).deny(
+                Subject::Account,
+                &facts,
+                (Right::Open, ledger),
+                status.number(),
+            );
+            return Outcome {
+                status,
+                timestamp: at,
+            };
+        }
         let account = AccountState::open(event, timestamp);
         self.digest.touched(&account);
         self.books.accounts.push(account);
@@ -61,7 +86,24 @@ impl Creation for AccountCreation<'_> {
         }
     }
 
-    fn refused(&mut self, _event: &Account, _status: CreateAccountStatus) {}
+    fn refused(&mut self, _event: &Account, _status: CreateAccountStatus, at: u64) {
+        self.books.record_refusal(self.digest, at);
+    }
+}
+
+impl AccountCreation<'_> {
+    /// Returns the status that the client gets. The first difference from an account in a ledger in
+    /// which it may open none would let it guess that account's fields one by one.
+    fn disclosed(&self, event: &Account, status: CreateAccountStatus) -> CreateAccountStatus {
+        let (accounts, rules) = (&self.books.accounts, &self.books.rules);
+        let is_hidden = |row| !rules.allows(Right::Open, accounts.row(row).ledger);
+        match status.name().starts_with("exists_")
+            && accounts.find(event.id.get()).is_some_and(is_hidden)
+        {
+            true => CreateAccountStatus::ExistsWithDifferentLedger,
+            false => status,
+        }
+    }
 }
 
 /// Validates a new account and returns its timestamp. If a rule is violated, it returns that rule's

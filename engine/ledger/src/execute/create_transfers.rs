@@ -17,15 +17,17 @@
 //! - A transfer that passes validation cannot fail during execution.
 
 mod ahead;
+mod by_rules;
 mod promises;
 
 use rows::widest;
 
 use self::ahead::{AHEAD, Ahead};
+use self::by_rules::SUMS_AHEAD;
 use crate::chapter::sieve::{Sieve, Sifted};
 use crate::execute::batch::{Creation, Head, Outcome};
 use crate::execute::imported;
-use crate::execute::new_transfer::{self, Movement};
+use crate::execute::new_transfer::{self, Movement, Sides};
 use crate::execute::resolution::{self, Resolution};
 use crate::execute::undo_log::{UndoLog, UndoStep};
 use crate::memory::account_state::AccountState;
@@ -64,6 +66,8 @@ pub(crate) struct TransferCreation<'a> {
     promises: bool,
     /// The indexes of the events that must wait for an intent, in ascending order.
     held: &'a [usize],
+    /// True if the group has rules, so that the command has a caller.
+    has_rules: bool,
 }
 
 impl<'a> TransferCreation<'a> {
@@ -88,6 +92,7 @@ impl<'a> TransferCreation<'a> {
         events: &'a [Transfer],
     ) -> Self {
         Self {
+            has_rules: books.rules.acting.is_some(),
             books,
             digest,
             undo_log,
@@ -174,6 +179,9 @@ impl Creation for TransferCreation<'_> {
             self.hash(place + 2 * AHEAD);
             self.guess(place + AHEAD);
         }
+        if self.has_rules && place.is_multiple_of(SUMS_AHEAD) {
+            self.prefetch_sums(place);
+        }
     }
 
     #[inline(always)]
@@ -191,7 +199,7 @@ impl Creation for TransferCreation<'_> {
                 timestamp,
             },
             Err(status) => Outcome {
-                status,
+                status: self.disclosed(event, status),
                 timestamp: self.reported(event, status, at),
             },
         }
@@ -199,9 +207,12 @@ impl Creation for TransferCreation<'_> {
 
     fn chain_begins(&mut self) {
         self.undo_log.open();
+        self.books.rules.totals.begin_chain();
     }
 
     fn chain_ends(&mut self, broken: bool) {
+        self.books.note_changed_sums();
+        self.books.rules.totals.end_chain(broken);
         if broken && !is_planted(Mutant::ChainNotRolledBack) {
             self.undo_log.roll_back(self.books, self.digest);
         } else {
@@ -209,11 +220,12 @@ impl Creation for TransferCreation<'_> {
         }
     }
 
-    fn refused(&mut self, event: &Transfer, status: CreateTransferStatus) {
+    fn refused(&mut self, event: &Transfer, status: CreateTransferStatus, at: u64) {
         if status.spends_id() {
             let id = self.own_id(event);
             let hash = self.books.hasher.hash(id);
             self.books.transfers.spend(id, hash, None);
+            self.books.record_refusal(self.digest, at);
         }
     }
 }
@@ -260,27 +272,41 @@ impl TransferCreation<'_> {
         if self.books.transfers.full() {
             return Err(S::TransfersFull);
         }
+        if self.has_rules {
+            return self.settle_by_rules(event, ahead, at);
+        }
         if flags.has(TransferFlags::RESOLVING) {
             let resolution = resolution::judge(self.books, event, ahead.pending_hash, at)?;
             self.resolve(event, &resolution, ahead);
             return Ok(resolution.timestamp);
         }
-        let accounts = &self.books.accounts;
-        let debit = accounts.confirm(event.debit_account_id.get(), ahead.debit_hash, ahead.debit);
-        let credit = accounts.confirm(
-            event.credit_account_id.get(),
-            ahead.credit_hash,
-            ahead.credit,
-        );
-        let movement = new_transfer::judge(self.books, event, (debit, credit), at)?;
-        if flags.has(TransferFlags::CLOSING)
-            && self.books.has_safe_retries
-            && self.books.transactions.is_closing_reserved(event)
-        {
-            return Err(TRY_AGAIN);
-        }
+        let movement = new_transfer::judge(self.books, event, self.sides(event, ahead), at)?;
+        self.may_close(event)?;
         self.carry_out(event, &movement, ahead.id_hash);
         Ok(movement.timestamp)
+    }
+
+    /// Returns the rows of an event's accounts.
+    #[inline(always)]
+    fn sides(&self, event: &Transfer, ahead: &Ahead) -> Sides {
+        let accounts = &self.books.accounts;
+        (
+            accounts.confirm(event.debit_account_id.get(), ahead.debit_hash, ahead.debit),
+            accounts.confirm(
+                event.credit_account_id.get(),
+                ahead.credit_hash,
+                ahead.credit,
+            ),
+        )
+    }
+
+    /// Fails if the event closes an account on which an open transaction has a reservation.
+    #[inline(always)]
+    fn may_close(&self, event: &Transfer) -> Result<(), CreateTransferStatus> {
+        let must_wait = event.flags().has(TransferFlags::CLOSING)
+            && self.books.has_safe_retries
+            && self.books.transactions.is_closing_reserved(event);
+        if must_wait { Err(TRY_AGAIN) } else { Ok(()) }
     }
 
     /// Stores a transfer and moves or reserves its amount.
@@ -341,6 +367,8 @@ impl TransferCreation<'_> {
         if !is_planted(Mutant::ReservationKept) {
             self.books.release(reservation);
         }
+        self.books
+            .give_back(*slot, reservation, posts.then_some(*amount));
         if posts {
             self.books.accounts.row_mut(debit).debits_posted += amount;
             self.books.accounts.row_mut(credit).credits_posted += amount;

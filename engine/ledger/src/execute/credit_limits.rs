@@ -8,7 +8,10 @@
 //!   overdrafts.
 
 use raft::state_machine::RestoreError;
+use rules::rights::Right;
+use rules::trail::{Change, Event, Subject};
 
+use crate::execute::enforcement::account_facts;
 use crate::records::account::AccountFlags;
 use crate::records::credit_limit::CreditLimit;
 use crate::records::row::TransferRow;
@@ -16,7 +19,7 @@ use crate::records::status::{CreateResult, CreditLimitStatus};
 use crate::tables::account_table::AccountRow;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
-use crate::tables::limit_table::LimitState;
+use crate::tables::limit_table::{LimitState, NO_CHANGE};
 
 /// The flags that restrict an account's balance. Only an account with one of them can have a credit
 /// limit.
@@ -34,18 +37,20 @@ impl Books {
     ) -> Result<(), RestoreError> {
         let (amount, rest) = element.split_first_chunk().ok_or(malformed)?;
         let (account, rest) = rest.split_first_chunk().ok_or(malformed)?;
-        let change = rest.first_chunk().ok_or(malformed)?;
+        let (change, rest) = rest.split_first_chunk().ok_or(malformed)?;
+        let marks = rest.first_chunk().ok_or(malformed)?;
         let limit = LimitState {
             amount: u128::from_le_bytes(*amount),
             account: u32::from_le_bytes(*account),
             change: u64::from_le_bytes(*change),
-            reserved: 0,
+            marks: u32::from_le_bytes(*marks),
         };
-        if limit.account as usize >= self.accounts.len() || limit.change >= rows {
+        let has_limit = (limit.change, limit.amount) != (NO_CHANGE, 0);
+        if limit.account as usize >= self.accounts.len() || has_limit && limit.change >= rows {
             return Err(malformed);
         }
         let account = self.accounts.row_mut(AccountRow(limit.account));
-        if account.credit_limit != 0 || !account.flags.has(LIMITED) {
+        if account.credit_limit != 0 || has_limit && !account.flags.has(LIMITED) {
             return Err(malformed);
         }
         self.credit_limits.rows.push(limit);
@@ -63,6 +68,10 @@ impl Books {
         use CreditLimitStatus as S;
         let (status, at) = match self.judge_limit(event) {
             Err((S::Exists, then)) => (S::Exists, then),
+            Err((S::AccountNotFound, _)) => {
+                self.record_hidden_account(digest, event, at);
+                (S::AccountNotFound, at)
+            }
             Err((status, _)) => (status, at),
             Ok(row) => {
                 self.change_limit(digest, event, row, at);
@@ -91,7 +100,17 @@ impl Books {
             return fail(S::IdMustNotBeIntMax);
         }
         if let Some(row) = self.transfers.event_of(id) {
-            let Some(known) = row.as_limit() else {
+            let is_own = |known: &CreditLimit| {
+                *known
+                    == CreditLimit {
+                        timestamp: known.timestamp,
+                        ..*event
+                    }
+            };
+            let is_visible = |known: &CreditLimit| {
+                is_own(known) || self.rules.allows(Right::Credit, known.ledger.get())
+            };
+            let Some(known) = row.as_limit().filter(is_visible) else {
                 return fail(S::IdAlreadyTaken);
             };
             return Err(if known.account_id != event.account_id {
@@ -108,7 +127,15 @@ impl Books {
         if self.transfers.full() {
             return fail(S::TransfersFull);
         }
-        let Some(row) = self.accounts.find(event.account_id.get()) else {
+        let is_visible = |row: &AccountRow| {
+            self.rules
+                .allows(Right::Credit, self.accounts.row(*row).ledger)
+        };
+        let Some(row) = self
+            .accounts
+            .find(event.account_id.get())
+            .filter(is_visible)
+        else {
             return fail(S::AccountNotFound);
         };
         let account = self.accounts.row(row);
@@ -126,22 +153,59 @@ impl Books {
             timestamp: at.into(),
             ..*event
         };
-        let place = (self.accounts.row(row).credit_limit as usize).checked_sub(1);
-        let before = place.map(|place| TransferRow(self.credit_limits.rows.get(place).change));
+        let before = self.limit_state_mut(row).change;
+        let before = (before != NO_CHANGE).then_some(TransferRow(before));
         let hash = self.hasher.hash(event.id.get());
         let change = self.transfers.push_limit(&stored, before, hash);
-        let limit = LimitState {
-            amount: event.amount.get(),
-            account: row.0,
-            change: change.0,
-            reserved: 0,
-        };
-        if let Some(place) = place {
-            *self.credit_limits.rows.get_mut(place) = limit;
-        } else {
-            self.credit_limits.rows.push(limit);
+        let state = self.limit_state_mut(row);
+        (state.amount, state.change) = (event.amount.get(), change.0);
+        digest.limited(&stored);
+        self.record(digest, at, || {
+            let account = (event.account_id.get(), event.ledger.get());
+            let change = Change::new(
+                Subject::CreditLimit,
+                event.id.get(),
+                account,
+                "",
+                event.amount.get(),
+            );
+            Event::Change(Box::new(change))
+        });
+    }
+
+    /// Records the refusal of a change whose account exists, but is hidden from the client.
+    fn record_hidden_account(&mut self, digest: &mut Digest, event: &CreditLimit, at: u64) {
+        if let Some(row) = self.accounts.find(event.account_id.get()) {
+            let ledger = self.accounts.row(row).ledger;
+            let facts = account_facts(
+                event.id.get(),
+                event.account_id.get(),
+                ledger,
+                event.amount.get(),
+            );
+            let status = CreditLimitStatus::AccountNotFound.number();
+            (self.rules).deny(
+                Subject::CreditLimit,
+                &facts,
+                (Right::Credit, ledger),
+                status,
+            );
+            self.record_refusal(digest, at);
+        }
+    }
+
+    /// Returns an account's row in the table of credit limits and marks, which it adds if necessary.
+    pub(super) fn limit_state_mut(&mut self, row: AccountRow) -> &mut LimitState {
+        if self.accounts.row(row).credit_limit == 0 {
+            self.credit_limits.rows.push(LimitState {
+                amount: 0,
+                change: NO_CHANGE,
+                account: row.0,
+                marks: 0,
+            });
             self.accounts.row_mut(row).credit_limit = self.credit_limits.len() as u32;
         }
-        digest.limited(&stored);
+        let place = self.accounts.row(row).credit_limit as usize - 1;
+        self.credit_limits.rows.get_mut(place)
     }
 }

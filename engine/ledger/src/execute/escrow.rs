@@ -8,6 +8,9 @@
 //!   their amounts. It fails if it does not fit even after all have paid theirs in. Only an amount
 //!   between these bounds waits.
 //! - Balancing, closing and reopening depend on the exact state, so they need the account alone.
+//! - A transfer that may count in a total with an intent waits unless it fits in any case.
+
+use std::collections::BTreeMap;
 
 use crate::memory::account_state::AccountState;
 use crate::memory::id_map::IdMap;
@@ -108,6 +111,8 @@ pub(crate) struct Escrow<'a> {
     /// True if pending transfers may expire before the events are executed.
     follows_expiries: bool,
     bounds: IdMap<Bounds>,
+    /// The most that the events so far add to each sum that an intent changes.
+    added: BTreeMap<(u32, u128), u128>,
 }
 
 impl<'a> Escrow<'a> {
@@ -119,6 +124,7 @@ impl<'a> Escrow<'a> {
             has_large: false,
             follows_expiries: false,
             bounds: IdMap::with_hasher(books.hasher),
+            added: BTreeMap::new(),
         }
     }
 
@@ -143,6 +149,49 @@ impl<'a> Escrow<'a> {
         };
         let amount = self.most_moved(&sides);
         sides.iter().any(|side| self.holds_side(side, amount))
+            || self.holds_sums(event) == Some(true)
+    }
+
+    /// Returns whether a total could refuse an event because of an intent. The version that waits is
+    /// asked too, because the command that has the event may bring it into force.
+    fn holds_sums(&mut self, event: &Transfer) -> Option<bool> {
+        let (books, totals) = (self.books, &self.books.rules.totals);
+        if totals.of_intents.is_empty() || event.flags().has(TransferFlags::RESOLVING) {
+            return None;
+        }
+        let [debit, credit] = [event.debit_account_id, event.credit_account_id]
+            .map(|id| books.accounts.find(id.get()));
+        let (facts, mut counted) = (books.facts(event, debit?, credit?), Vec::new());
+        let is_balancing = event.flags().has(TransferFlags::BALANCING);
+        for (edition, rule) in books
+            .rules
+            .editions()
+            .flat_map(|one| one.with_totals.iter().map(move |rule| (one, *rule)))
+        {
+            let (total, serial) = (edition.policy().rules[rule].total?, edition.serials[rule]);
+            let (sum, value) = (
+                (serial, total.sum.per.key(&facts.debit)),
+                total.sum.of.of(&facts),
+            );
+            let may_count =
+                || is_balancing || value <= total.most && edition.judge.matches(rule, None, &facts);
+            if totals.of_intents.contains_key(&sum) && may_count() {
+                let added = self.added.entry(sum).or_default();
+                if !counted.contains(&sum) {
+                    *added = added.saturating_add(value);
+                    counted.push(sum);
+                }
+                if totals
+                    .table(serial)?
+                    .used_last(sum.1)
+                    .saturating_add(*added)
+                    > total.most
+                {
+                    return Some(true);
+                }
+            }
+        }
+        None
     }
 
     /// Returns an upper bound on the amount that an event moves. A balancing transfer usually asks
@@ -243,7 +292,7 @@ impl Books {
         Some(self.accounts.row(self.accounts.find(id)?))
     }
 
-    fn open_pending(&self, id: u128) -> Option<Transfer> {
+    pub(super) fn open_pending(&self, id: u128) -> Option<Transfer> {
         let slot = self.pendings.find(id, self.hasher.hash(id))?;
         Some(self.pendings.reservation(slot).transfer)
     }

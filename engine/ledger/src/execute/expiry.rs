@@ -31,6 +31,7 @@ pub(crate) fn expire(books: &mut Books, digest: &mut Digest, times: Timestamps) 
         let rows = books.transfers.len() + 1;
         books.pendings.resolve(slot, hash, Ended::Expired, rows);
         books.release(&reservation);
+        books.give_back(slot, &reservation, None);
         let (debit, credit) = (
             books.accounts.row(reservation.debit),
             books.accounts.row(reservation.credit),

@@ -8,6 +8,7 @@
 //! - A post stores the events as ordinary rows, followed by the transaction's record. It cannot
 //!   fail, because the intent has set table capacity aside and other writes have respected it.
 
+use rules::facts::Facts;
 use zerocopy::little_endian::U32;
 use zerocopy::transmute;
 
@@ -23,11 +24,14 @@ use crate::records::mutants::{Mutant, is_planted};
 use crate::records::row::{Ending, Record};
 use crate::records::status::{CreateAccountStatus, CreateTransferStatus};
 use crate::records::transaction::{Answer, Context, Reserve, Resolve, State};
-use crate::records::transaction::{DELEGATE, HELD, TELL, WITHDRAW, hash_of};
+use crate::records::transaction::{CONCEALED, DELEGATE, HELD, TELL, WITHDRAW, hash_of};
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
 use crate::tables::intents::{Claim, Decision, Intent, IntentHead};
+use crate::tables::open_transactions::count_down;
+use crate::tables::regime::Ruling;
+use crate::tables::totals::Counted;
 
 /// The rows that an objecting intent may add: a spent id and the record.
 pub(super) const OBJECTION_ROWS: usize = 2;
@@ -53,8 +57,10 @@ fn as_accounts(events: &[Transfer]) -> impl Iterator<Item = Account> {
 }
 
 impl Transacting<'_> {
-    /// Makes an intent for events whose transaction this group does not know yet.
-    pub(super) fn intend(&mut self, asked: &Reserve, own: &[Transfer]) -> Answer {
+    /// Makes an intent for events whose transaction this group does not know yet. `all` has the
+    /// group's own events and the outgoing ones.
+    pub(super) fn intend(&mut self, asked: &Reserve, all: &[Transfer]) -> Answer {
+        let (own, outgoing) = all.split_at(asked.own_events());
         let (context, number, now) = (asked.context(), asked.number.get(), self.at.first);
         let held = Answer::new(State::Busy, now).because(0, HELD);
         if self.must_wait(number, &context, own) {
@@ -66,10 +72,23 @@ impl Transacting<'_> {
         if !(has_room || is_alone && self.books.transfers.has_room(OBJECTION_ROWS)) {
             return self.without_room(number, &context, own);
         }
+        self.books
+            .rules
+            .begin_ruling(&context, !outgoing.is_empty());
         let (mut events, objection) = self.rehearse(number, &context, own);
         let objection = objection.or((!has_room).then(|| (0, self.full(&context, own))));
+        let objection = objection.or_else(|| self.rehearse_outgoing(&events, outgoing));
+        let ruling = self
+            .books
+            .end_ruling(objection.map(|(place, _)| &all[place]));
+        if ruling
+            .as_ref()
+            .is_some_and(|one| self.books.is_provisional(one))
+        {
+            return held;
+        }
         if !context.has(Context::ACCOUNTS) {
-            let failed = objection.map(|(place, _)| &own[place]);
+            let failed = objection.and_then(|(place, _)| own.get(place));
             let mut escrow = Escrow::of_chain(self.books);
             if events.iter().chain(failed).any(|event| escrow.holds(event)) {
                 return held;
@@ -80,7 +99,7 @@ impl Transacting<'_> {
             since: now.into(),
             first_group: asked.first_group,
             context,
-            events: asked.events,
+            events: (own.len() as u32).into(),
             events_hash: hash_of(own).into(),
             ..IntentHead::default()
         };
@@ -89,13 +108,17 @@ impl Transacting<'_> {
             let (exists, spends) = kind_of(&context, outcome.status);
             head.existing
                 .set(if exists { outcome.timestamp } else { 0 });
-            events = Vec::from_iter(spends.then_some(own[place]));
+            events = Vec::from_iter(own.get(place).copied().filter(|_| spends));
         }
         head.held.set(events.len() as u32);
         if context.has(Context::GATE) {
             self.books.transactions.undelegated.insert(number);
         }
-        self.books.open_intent(head, events);
+        for (facts, counted) in ruling.iter().flat_map(|ruling| &ruling.counted) {
+            self.digest
+                .counted(self.books.rules.totals.count(counted, facts));
+        }
+        self.books.open_intent(head, events, ruling);
         self.at = self.at.after(1);
         head.answer(now)
     }
@@ -188,6 +211,16 @@ impl Transacting<'_> {
         (stored, objection.or(misfit))
     }
 
+    /// Judges the outgoing transfers of a chain whose events in this group are valid.
+    fn rehearse_outgoing(&mut self, own: &[Transfer], outgoing: &[Transfer]) -> Option<Objection> {
+        let (payer, timestamp) = (own.first()?.debit_account_id.get(), self.at.first);
+        self.books.rules.totals.begin_chain();
+        let refused = self.books.judge_outgoing(payer, outgoing, timestamp);
+        self.books.note_changed_sums();
+        self.books.rules.totals.end_chain(true);
+        refused.map(|(place, status)| (own.len() + place, Outcome { status, timestamp }))
+    }
+
     /// Executes a resolve request for a transaction that has an open intent.
     pub(super) fn resolve_intent(&mut self, asked: &Resolve, mut head: IntentHead) -> Answer {
         let (number, action, now) = (head.number.get(), asked.posts.get(), self.at.first);
@@ -206,14 +239,20 @@ impl Transacting<'_> {
             self.at = self.at.after(1);
             return head.answer(now);
         }
-        let events = self.books.close_intent(number).events;
+        let Intent {
+            events, mut ruling, ..
+        } = self.books.close_intent(number);
         let mut record = head.record();
         let mut ending = Ending {
             timestamp: now,
             skipped: (self.at.at(1) - now - 1) as u8,
         };
         if decision == Decision::Post {
-            self.post(&head, &events);
+            self.post(
+                &head,
+                &events,
+                ruling.as_ref().map_or(&[], |one| &one.counted),
+            );
         } else {
             record.refusal = Some((head.reason[0].get(), head.reason[1].get()));
             record.events_hash = head.culprit.get().max(1);
@@ -225,7 +264,14 @@ impl Transacting<'_> {
         }
         self.at = self.at.after(events.len().max(1));
         record.ending = Some(ending);
+        // A refusal must follow its spent id, and the record of a post must follow its events.
+        if let Some(ruling) = ruling.as_mut().filter(|_| decision != Decision::Post) {
+            self.books.void_ruling(self.digest, &head, ruling, now);
+        }
         self.note(number, record);
+        if let Some(ruling) = ruling {
+            (self.books).record_outgoing(self.digest, &ruling, decision == Decision::Post, now);
+        }
         record.answer(ending)
     }
 
@@ -237,7 +283,7 @@ impl Transacting<'_> {
         action != DELEGATE && (action != WITHDRAW || may_withdraw)
     }
 
-    fn post(&mut self, head: &IntentHead, events: &[Transfer]) {
+    fn post(&mut self, head: &IntentHead, events: &[Transfer], counted: &[(Facts, Counted)]) {
         if head.context.has(Context::ACCOUNTS) {
             for (place, event) in as_accounts(events).enumerate() {
                 let timestamp = match head.context.has(Context::IMPORTS) {
@@ -253,7 +299,7 @@ impl Transacting<'_> {
         let mut creation =
             TransferCreation::unprimed(self.books, self.digest, self.undo_log, events);
         creation.prime(Sifted::No);
-        creation.store_all(self.at);
+        creation.store_all(self.at, counted);
         let (number, context) = (head.number.get(), &head.context);
         for partner in [head.first_group, context.gate, context.partner] {
             (self.books.partners).posted(partner.get(), number, self.at.first);
@@ -284,13 +330,19 @@ impl IntentHead {
     /// Records the decision that follows from a request to post, void or withdraw. `held` are the
     /// events that the intent holds.
     fn decide(&mut self, asked: &Resolve, held: &[Transfer]) -> Decision {
-        let spends = self.objects() && !held.is_empty() && asked.status == self.objection[1];
         let is_blamed =
             || asked.fingerprint() == hash_of(held) || is_planted(Mutant::EveryObjectionSpends);
+        let is_own_cause = asked.status == CONCEALED && self.objects() && is_blamed();
+        let status = if is_own_cause {
+            self.objection[1]
+        } else {
+            asked.status
+        };
+        let spends = self.objects() && !held.is_empty() && status == self.objection[1];
         // If the fingerprints differ, the decider has posted a different chain under this number.
         let is_other = differ(asked.fingerprint(), self.context.fingerprint.get());
         let expired = CreateTransferStatus::PendingTransferExpired.number();
-        let given = [asked.event.get(), asked.status.get().max(1)];
+        let given = [asked.event.get(), status.get().max(1)];
         let (decision, reason) = match asked.posts.get() {
             1 if is_other => (Decision::Void, [0, expired]),
             1 if self.objects() => (Decision::Void, [0, self.objection[1].get()]),
@@ -355,11 +407,20 @@ impl Record {
 
 impl Books {
     /// Enters an intent into the tables, and holds everything that its post will need.
-    pub(crate) fn open_intent(&mut self, head: IntentHead, events: Vec<Transfer>) {
+    pub(crate) fn open_intent(
+        &mut self,
+        head: IntentHead,
+        events: Vec<Transfer>,
+        ruling: Option<Box<Ruling>>,
+    ) {
+        for sum in ruling.iter().flat_map(|ruling| &ruling.sums) {
+            *self.rules.totals.of_intents.entry(*sum).or_default() += 1;
+        }
         let mut intent = Intent {
             head,
             events,
             claims: Vec::new(),
+            ruling,
         };
         let alone = Claim {
             intents: 1,
@@ -380,6 +441,9 @@ impl Books {
 
     fn close_intent(&mut self, number: u128) -> Intent {
         let intent = self.transactions.remove_intent(number);
+        for sum in intent.ruling.iter().flat_map(|ruling| &ruling.sums) {
+            count_down(&mut self.rules.totals.of_intents, *sum, 1);
+        }
         let [accounts, transfers, pendings] = rows_for(&intent.head.context, &intent.events);
         self.accounts.kept -= accounts;
         self.transfers.let_go(transfers);

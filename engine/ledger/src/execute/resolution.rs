@@ -85,7 +85,10 @@ fn not_open(books: &Books, event: &Transfer) -> CreateTransferStatus {
 }
 
 /// Checks the rules that depend only on the event's own fields, and returns the first violation.
-fn malformed(event: &Transfer, flags: TransferFlags) -> Result<(), CreateTransferStatus> {
+pub(super) fn malformed(
+    event: &Transfer,
+    flags: TransferFlags,
+) -> Result<(), CreateTransferStatus> {
     use CreateTransferStatus as S;
     let both = flags.has(TransferFlags::POST_PENDING_TRANSFER)
         && flags.has(TransferFlags::VOID_PENDING_TRANSFER);

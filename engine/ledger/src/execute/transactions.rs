@@ -49,16 +49,19 @@ pub(crate) struct Transacting<'a> {
 }
 
 impl Transacting<'_> {
-    /// Reserves this group's events of a transaction atomically, and records the result.
-    pub(crate) fn reserve(&mut self, head: &Reserve, own: &[Transfer]) -> Answer {
+    /// Reserves this group's events of a transaction atomically, and records the result. `all` has the
+    /// group's own events and the outgoing ones.
+    pub(crate) fn reserve(&mut self, head: &Reserve, all: &[Transfer]) -> Answer {
+        let own = &all[..head.own_events()];
         let has_intent = makes_intent(self.books, head);
         self.is_queued &= has_intent && head.context().has(Context::FOLLOWS);
-        let answer = match self.books.find_record(head.number.get(), self.sifted) {
-            Some(record) => self.reserve_again(head, own, &record),
-            None if self.is_queued => Answer::new(State::Busy, self.at.first).because(0, QUEUED),
-            None if has_intent => self.intend(head, own),
-            None => self.store_reservations(head, own),
-        };
+        let record = self.books.find_record(head.number.get(), self.sifted);
+        let answer = self.with_sites(head.number.get(), |this| match record {
+            Some(record) => this.reserve_again(head, own, &record),
+            None if this.is_queued => Answer::new(State::Busy, this.at.first).because(0, QUEUED),
+            None if has_intent => this.intend(head, all),
+            None => this.store_reservations(head, own),
+        });
         self.is_queued |= answer.state == State::Busy as u32;
         answer
     }
@@ -69,8 +72,17 @@ impl Transacting<'_> {
             return answer;
         }
         let most = self.books.reservations_max();
+        // Without an intent, the rules would never see the transfers that the chain sends abroad.
+        let is_clients = self
+            .books
+            .rules
+            .acting
+            .as_ref()
+            .is_some_and(|one| one.caller.is_client());
         let broken = if own.len() > most {
             Some((0, CreateTransferStatus::PendingsFull))
+        } else if is_clients && head.first_group.get() >> 32 != 0 {
+            Some((0, CreateTransferStatus::PendingTransferExpired))
         } else {
             misfit(number, own)
                 .or_else(|| self.taken(number, own.len()))
@@ -207,7 +219,10 @@ impl Transacting<'_> {
     /// only reports its state.
     pub(crate) fn resolve(&mut self, asked: &Resolve) -> Answer {
         self.is_queued &= asked.has(Resolve::FOLLOWS);
-        let answer = self.answer_resolve(asked);
+        let answer = match self.is_callers(asked.number.get()) {
+            true => self.with_sites(asked.number.get(), |this| this.answer_resolve(asked)),
+            false => Answer::new(State::Busy, self.at.first),
+        };
         let is_overruled = answer.state == State::Void as u32 && answer.status != asked.status;
         self.is_queued |= is_overruled || answer.is_deferred();
         answer
@@ -256,7 +271,8 @@ impl Transacting<'_> {
         }
         self.books.transfers.let_go(events.len());
         let (first, next) = (self.at.first, self.at.at(1));
-        TransferCreation::new(self.books, self.digest, self.undo_log, &events).store_all(self.at);
+        TransferCreation::new(self.books, self.digest, self.undo_log, &events)
+            .store_all(self.at, &[]);
         self.at = self.at.after(events.len());
         self.books.note_promise();
         if let Some((event, status)) = broken {

@@ -19,7 +19,9 @@ impl Ledger {
     /// ledger's own, and not a session's number for it.
     #[must_use]
     pub fn first_timestamp(&self, time: u64, operation: u8, payload: &[u8]) -> u64 {
+        let (caller, operation, payload) = raft::caller::split(operation, payload);
         match Request::parse(operation, payload) {
+            _ if caller.is_none() && self.must_name(operation) => 0,
             Ok(Request::Write(request)) => self.first_timestamp_of(&request, time),
             _ => 0,
         }
@@ -33,13 +35,15 @@ impl Ledger {
             Write::CreateAccounts(events) => !events.is_empty(),
             Write::CreateTransfers(events) => !events.is_empty(),
             Write::SetCreditLimits(events) => !events.is_empty(),
+            Write::AmendAccounts(events) => !events.is_empty(),
+            Write::PutRules(_) | Write::AdoptRules(_) => true,
             Write::Reserve(_) | Write::Resolve(_) | Write::CloseTime(_) | Write::MarkMoment(_) => {
                 true
             }
         };
         let earliest = after(request, time).min(COMMAND_TIME_MAX);
         let first = self.lane().starting(earliest.max(self.timestamp + 1)).first;
-        match advances_clock || self.books.next_expiry().is_some_and(|at| at <= first) {
+        match advances_clock || self.books.next_due().is_some_and(|at| at <= first) {
             true => first,
             false => 0,
         }
@@ -58,7 +62,7 @@ impl Ledger {
         self.write(request, command, reply);
         let has_changed = match request {
             Write::MarkMoment(_) => false,
-            // These add a row for each pending transfer that expires, and do nothing else.
+            // These add a row for each expiry and each switch of the rules, and do nothing else.
             Write::Pulse(()) | Write::CloseTime(_) => self.books.transfers.len() > rows,
             _ => true,
         };

@@ -5,18 +5,23 @@
 
 use core::any::Any;
 
+use raft::caller::{self, Caller};
 use raft::ids::Index;
 use raft::old_history::Wait;
 use raft::state_machine::{QueryCost, QuerySlice, StateMachine};
 use zerocopy::IntoBytes;
+use zerocopy::little_endian::U128;
 
 use crate::instruction::{Read, Request};
 use crate::ledger::Ledger;
+use crate::ledger::callers::may_read;
 use crate::operations::{Body, Operation};
 use crate::query::{
-    accounts, audit, changes, credit_limits, known, payments, periods, transactions, transfers,
+    accounts, audit, changes, credit_limits, known, payments, periods, trail, transactions,
+    transfers,
 };
 use crate::records::mutants::{Mutant, is_planted};
+use crate::records::regime::RulesState;
 use crate::tables::cursors::{Cursor, Slice, Table, Ticket, View};
 use crate::volumes::loader::Missed;
 
@@ -44,7 +49,7 @@ pub(super) fn missed(progress: &(dyn Any + Send)) -> Option<&Missed> {
 /// request that is no valid read has the default cost.
 #[must_use]
 pub fn query_cost(operation: u8, body: &[u8]) -> QueryCost {
-    let unknown = QueryCost::default();
+    let (unknown, (_, operation, body)) = (QueryCost::default(), caller::split(operation, body));
     let (Ok(Request::Read(read)), Some(row)) =
         (Request::parse(operation, body), Operation::find(operation))
     else {
@@ -52,6 +57,8 @@ pub fn query_cost(operation: u8, body: &[u8]) -> QueryCost {
     };
     let results = match (&read, row.body) {
         (Read::GetOpenTransactions(filter), _) => filter.limit.get() as usize,
+        (Read::GetRules(number), _) if number.get() == 0 => size_of::<RulesState>(),
+        (Read::GetRefusals(_), _) => 4 << 10,
         (Read::GetTransactionStates(asked), _) => asked.len(),
         (Read::LookupPayments(ids) | Read::LookupPaymentTransfers(ids), _) => ids.len(),
         (Read::FindUsedIds(ids), _) => ids.len(),
@@ -63,25 +70,52 @@ pub fn query_cost(operation: u8, body: &[u8]) -> QueryCost {
     let is_scan = matches!(row.body, Body::Filter { .. })
         || matches!(
             read,
-            Read::Audit(()) | Read::GetBalancesAt(_) | Read::GetPostedPayments(_)
+            Read::Audit(())
+                | Read::GetBalancesAt(_)
+                | Read::GetPostedPayments(_)
+                | Read::GetTrail(_)
         );
     QueryCost::new(bytes.min(unknown.reply_bytes_max), is_scan)
 }
 
+/// Returns the id of the account that a read is about, if it is about exactly one.
+fn account_of(read: &Read<'_>) -> Option<U128> {
+    match read {
+        Read::GetAccountTransfers(filter) | Read::GetAccountBalances(filter) => {
+            Some(filter.account_id)
+        }
+        Read::GetAccountSums(filter) => Some(filter.account_id),
+        Read::GetCreditLimits(filter) => Some(filter.account_id),
+        _ => None,
+    }
+}
+
 impl Ledger {
-    fn begin_read(&self, read: &Read<'_>) -> Box<dyn Cursor> {
-        let books = &self.books;
+    fn begin_read(&self, read: &Read<'_>, caller: Option<Caller>) -> Box<dyn Cursor> {
+        let (books, permit) = (&self.books, self.books.rules.permit(caller));
+        let is_shown = |account: U128| {
+            let row = books.accounts.find(account.get());
+            row.is_some_and(|row| permit.shows(books.accounts.row(row).ledger))
+        };
+        if permit.is_restricted()
+            && !(may_read(&permit, read) && account_of(read).is_none_or(is_shown))
+        {
+            return known(Vec::new());
+        }
         match read {
-            Read::LookupAccounts(_) => accounts::lookup(books),
-            Read::LookupTransfers(_) => transfers::lookup(books),
+            Read::GetRules(number) => trail::version(books, number.get()),
+            Read::GetTrail(filter) => trail::records(books, filter),
+            Read::GetRefusals(id) => trail::refusals(books, id.get()),
+            Read::LookupAccounts(_) => accounts::lookup(books, permit),
+            Read::LookupTransfers(_) => transfers::lookup(books, permit),
             Read::GetAccountTransfers(filter) => transfers::of_account(books, filter),
             Read::GetAccountBalances(filter) => transfers::balances(books, filter),
-            Read::QueryAccounts(filter) => accounts::query(books, filter),
-            Read::QueryTransfers(filter) => transfers::query(books, filter),
-            Read::FindTransfers(filter) => transfers::find(books, filter),
-            Read::GetChangeEvents(filter) => changes::of_period(books, filter),
-            Read::GetChanges(filter) => changes::from_number(books, filter),
-            Read::GetBalancesAt(_) => periods::balances_at(books),
+            Read::QueryAccounts(filter) => accounts::query(books, filter, permit),
+            Read::QueryTransfers(filter) => transfers::query(books, filter, permit),
+            Read::FindTransfers(filter) => transfers::find(books, filter, permit),
+            Read::GetChangeEvents(filter) => changes::of_period(books, filter, permit),
+            Read::GetChanges(filter) => changes::from_number(books, filter, permit),
+            Read::GetBalancesAt(_) => periods::balances_at(books, permit),
             Read::GetAccountSums(filter) => periods::account_sums(books, filter),
             Read::GetOpenTransactions(filter) => transactions::open(filter),
             Read::GetTransactionStates(_) => transactions::states(books, self.timestamp),
@@ -106,10 +140,16 @@ impl Ledger {
 
     /// Answers a read in one slice. `body` is what `read` was parsed from. The reply is empty if the
     /// read needs old history that is not in the cache.
-    pub(super) fn read(&self, read: &Read<'_>, body: &[u8], reply: &mut Vec<u8>) {
+    pub(super) fn read(
+        &self,
+        read: &Read<'_>,
+        caller: Option<Caller>,
+        body: &[u8],
+        reply: &mut Vec<u8>,
+    ) {
         let start = reply.len();
         let is_done = self.reading(|| {
-            self.begin_read(read).advance(&mut Slice {
+            self.begin_read(read, caller).advance(&mut Slice {
                 books: &self.books,
                 body,
                 reply,
@@ -175,12 +215,13 @@ impl Ledger {
             Some(Paused::Waits(_) | Paused::Unbegun) | None => {}
         }
         slice.reply.clear();
-        let Ok(Request::Read(read)) = Request::parse(slice.operation, slice.payload) else {
+        let (caller, operation, body) = caller::split(slice.operation, slice.payload);
+        let Ok(Request::Read(read)) = Request::parse(operation, body) else {
             return Ok((slice.applied, known(Vec::new())));
         };
         let reader = &self.books.transfers.rows().old().reader;
         let misses = reader.misses();
-        let cursor = self.reading(|| self.begin_read(&read));
+        let cursor = self.reading(|| self.begin_read(&read, caller));
         match reader.misses() == misses {
             true => Ok((slice.applied, cursor)),
             false => Err(Paused::Unbegun),
@@ -220,7 +261,7 @@ impl Ledger {
         let (misses, mut good_steps) = (old.reader.misses(), 0);
         let advance =
             |cursor: &mut dyn Cursor, reply: &mut Vec<u8>, spend: &mut dyn FnMut(usize) -> bool| {
-                let (books, body) = (&self.books, slice.payload);
+                let (books, body) = (&self.books, caller::split(slice.operation, slice.payload).2);
                 cursor.advance(&mut Slice {
                     books,
                     body,

@@ -6,19 +6,23 @@
 //! - the rows with the ids of its events, of the pending transfers that they name, and of their
 //!   witnesses ([`crate::imported`]),
 //! - the record of each transaction, and the reservations and the void that belong to it,
-//! - the row that any of those rows names in its `pending_id`, and
+//! - the row that any of those rows names in its `pending_id`,
+//! - the keys under which the audit trail would record a refusal, and
 //! - the transfers with the timestamps of imported accounts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use raft::old_history::Recall;
+use rules::trail::Subject;
 use zerocopy::IntoBytes;
+use zerocopy::little_endian::U128;
 
 use crate::chapter::event_row::{EventRow, RowKind};
 use crate::execute::imported::witness_id;
 use crate::instruction::Write;
 use crate::records::account::{Account, AccountFlags};
 use crate::records::mutants::{Mutant, is_planted};
+use crate::records::regime::refusal_key;
 use crate::records::row::TransferRow;
 use crate::records::transaction::{Context, Part, id};
 use crate::records::transfer::{Transfer, TransferFlags};
@@ -59,7 +63,15 @@ fn needs(request: &Write<'_>, books: &Books, mut need: impl FnMut(Need)) {
             need(Need::Timestamp(event.timestamp.get()));
         }
     }
+    if books.rules.exists() {
+        refusal_keys(request, |subject, id| {
+            need(Need::Id(refusal_key(subject, id.get())))
+        });
+    }
     match request {
+        Write::AmendAccounts(events) => events
+            .iter()
+            .for_each(|event| need(Need::Id(event.id.get()))),
         Write::CreateTransfers(events) => events
             .iter()
             .for_each(|event| of_transfer(event, &mut need)),
@@ -73,7 +85,7 @@ fn needs(request: &Write<'_>, books: &Books, mut need: impl FnMut(Need)) {
             for (head, own) in asked {
                 let (number, context) = (head.number.get(), head.context());
                 need(Need::Id(number));
-                for (place, event) in own.iter().enumerate() {
+                for (place, event) in own[..head.own_events()].iter().enumerate() {
                     if context.has(Context::ACCOUNTS) {
                         of_account(zerocopy::transmute_ref!(event), &mut need);
                     }
@@ -97,7 +109,32 @@ fn needs(request: &Write<'_>, books: &Books, mut need: impl FnMut(Need)) {
         | Write::CloseTime(_)
         | Write::MarkMoment(_)
         | Write::RaiseLimits(_)
+        | Write::PutRules(_)
+        | Write::AdoptRules(_)
         | Write::MarkPartnerPayments(_) => {}
+    }
+}
+
+/// Passes each event to `key` whose refusal would be found by another key than its own id.
+fn refusal_keys(request: &Write<'_>, mut key: impl FnMut(Subject, U128)) {
+    match request {
+        Write::CreateAccounts(events) => {
+            events.iter().for_each(|one| key(Subject::Account, one.id))
+        }
+        Write::SetCreditLimits(events) => events
+            .iter()
+            .for_each(|one| key(Subject::CreditLimit, one.id)),
+        Write::AmendAccounts(events) => events.iter().for_each(|one| key(Subject::Mark, one.id)),
+        Write::Reserve(asked) => {
+            for (head, events) in asked {
+                let (subject, first) = match head.context().has(Context::ACCOUNTS) {
+                    true => (Subject::Account, 0),
+                    false => (Subject::Outgoing, head.own_events()),
+                };
+                events[first..].iter().for_each(|one| key(subject, one.id));
+            }
+        }
+        _ => {}
     }
 }
 

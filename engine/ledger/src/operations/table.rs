@@ -55,6 +55,13 @@ macro_rules! operation_table {
                 /// Marks payments that another region no longer has, or dismisses such marks.
                 216 MARK_PARTNER_PAYMENTS MarkPartnerPayments [PartnerPayment; EVENTS_MAX] => () {}
                     by [Operator];
+                /// Gives group 0 the next version of the rules; see `rules::version`.
+                228 PUT_RULES PutRules {Signed} => (CreateResult) {} by [Operator];
+                /// Gives another group a version of the rules that group 0 has accepted.
+                229 ADOPT_RULES AdoptRules {Signed} => (CreateResult) {} by [];
+                /// Sets or removes marks of accounts, and adds to their totals.
+                230 AMEND_ACCOUNTS AmendAccounts [Amendment; EVENTS_MAX] => (CreateResult) {}
+                    by [Client];
             }
             reads {
                 /// Returns the changes within a time range, in TigerBeetle's format.
@@ -123,6 +130,12 @@ macro_rules! operation_table {
                     {} by [Client Auditor];
                 /// Returns those of the given ids that belong to a transfer or are used up.
                 221 FIND_USED_IDS FindUsedIds [U128; EVENTS_MAX] => (U128) {} by [Client Auditor];
+                /// Returns the state of the group's rules, and the record of one version.
+                231 GET_RULES GetRules {VersionNumber} => (u8) {} by [Auditor Operator];
+                /// Returns records of the group's audit trail, newest first; see `rules::trail`.
+                232 GET_TRAIL GetTrail {Trail} => (u8) {} by [Auditor];
+                /// Returns the records that explain the refusals of events with the given id.
+                233 GET_REFUSALS GetRefusals {EventId} => (u8) {} by [Auditor];
             }
         }
     };

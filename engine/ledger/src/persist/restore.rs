@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 
 use raft::state_machine::RestoreError;
+use rkyv::rancor::Failure;
 use zerocopy::FromBytes;
 use zerocopy::little_endian::U128;
 
@@ -17,6 +18,7 @@ use crate::chapter::balances::Both;
 use crate::chapter::chapter_order::may_have_number;
 use crate::chapter::chapter_set::ChapterSet;
 use crate::chapter::event_row::EventRow;
+use crate::persist::saved_rules::{SAVED_RULES_BYTES_MAX, SavedRules};
 use crate::persist::snapshot::HorizonFrame;
 use crate::persist::snapshot::{
     Clock, End, FRAME_BYTES_MAX, FrameHead, Head, LANES_VERSION, LONG_BOOKS_VERSION, LongBooks,
@@ -30,6 +32,7 @@ use crate::tables::digest::Digest;
 use crate::tables::horizon::Recalled;
 use crate::tables::intents::IntentHead;
 use crate::tables::partners::PartnerPayment;
+use crate::tables::regime::Ruling;
 use crate::volumes::names::CHILD_BITS;
 
 /// A restore that is in progress.
@@ -49,6 +52,11 @@ pub(crate) struct Restore {
     chapters: BTreeMap<u64, Chapter>,
     /// The section of the intents, which can be checked only when all other tables are complete.
     intents: Vec<u8>,
+    /// The section of the rules, and the rules that it has once it is complete.
+    rules_archive: Vec<u8>,
+    rules: Option<SavedRules>,
+    /// The index of the table whose sums come next, and the number of its sums that have come.
+    next_sum: (usize, u64),
 }
 
 impl Restore {
@@ -64,6 +72,9 @@ impl Restore {
             has_begun_rows: false,
             chapters: BTreeMap::new(),
             intents: Vec::new(),
+            rules_archive: Vec::new(),
+            rules: None,
+            next_sum: (0, 0),
         }
     }
 
@@ -139,6 +150,10 @@ impl Restore {
         if section.place() > Section::Horizon.place()
             && !core::mem::replace(&mut self.has_begun_rows, true)
         {
+            if !self.rules_archive.is_empty() {
+                let saved = SavedRules::restore(&self.rules_archive, &mut books.rules);
+                self.rules = Some(saved.ok_or(self.malformed())?);
+            }
             self.begin_rows(books, &self.head.ok_or(self.malformed())?)?;
         }
         self.elements(books, section, &elements)
@@ -159,6 +174,9 @@ impl Restore {
                 let long = LongBooks::read_from_bytes(elements).map_err(|_| malformed)?;
                 books.transfers.lengthen(long.whole.get());
                 books.raise_limits(&long.most);
+            }
+            Section::Rules | Section::Sums | Section::PendingTotals => {
+                return self.take_rules(books, section, elements).ok_or(malformed);
             }
             Section::Horizon => return self.take_horizon(books, elements).ok_or(malformed),
             Section::PackedAccounts => return unpack_accounts(books, elements, malformed),
@@ -214,6 +232,27 @@ impl Restore {
         Ok(())
     }
 
+    /// Takes a frame of one of the sections that belong to the rules. Returns `None` if it is malformed.
+    fn take_rules(&mut self, books: &mut Books, section: Section, elements: &[u8]) -> Option<()> {
+        if section == Section::Rules {
+            self.rules_archive.extend_from_slice(elements);
+            return (self.rules_archive.len() <= SAVED_RULES_BYTES_MAX).then_some(());
+        }
+        let (tables, (table, taken)) = (&self.rules.as_ref()?.sizes.0, &mut self.next_sum);
+        elements
+            .chunks_exact(section.element())
+            .try_for_each(|element| {
+                if section == Section::PendingTotals {
+                    return books.rules.totals.restore_pending(element);
+                }
+                while tables.get(*table)?.1 == *taken {
+                    (*table, *taken) = (*table + 1, 0);
+                }
+                *taken += 1;
+                books.rules.totals.restore_sum(tables[*table].0, element)
+            })
+    }
+
     fn take_head(&mut self, books: &mut Books, elements: &[u8]) -> Result<(), RestoreError> {
         let head = Head::read_from_bytes(elements).map_err(|_| self.malformed())?;
         if head.magic != MAGIC || self.head.is_some() {
@@ -266,9 +305,15 @@ impl Restore {
             transfers: head.transfers.get(),
             spent: head.spent.get(),
             expiries: head.expiries.get(),
+            trail: self.rules.as_ref().map_or(0, |rules| rules.trail_rows),
             id_sum: head.id_sum.get(),
         };
-        let all = [counts.transfers, counts.spent, counts.expiries];
+        let all = [
+            counts.transfers,
+            counts.spent,
+            counts.expiries,
+            counts.trail,
+        ];
         if all.iter().map(|count| u128::from(*count)).sum::<u128>() != rows as u128 {
             return Err(self.malformed());
         }
@@ -317,7 +362,8 @@ impl Restore {
             && books.accounts.len() as u64 == head.accounts.get()
             && books.transfers.len() as u64 == head.rows.get()
             && books.pendings.outcomes().len() as u64 == head.outcome_lines.get()
-            && books.pendings.slots() as u64 == head.slots.get();
+            && books.pendings.slots() as u64 == head.slots.get()
+            && (self.rules.as_ref()).is_none_or(|saved| saved.sizes == books.rules.totals.sizes());
         if !complete {
             return Err(malformed);
         }
@@ -378,7 +424,15 @@ fn restore_intents(books: &mut Books, mut section: &[u8]) -> Option<()> {
         let held = head.held.get() as usize;
         let (events, rest) = <[Transfer]>::ref_from_prefix_with_elems(rest, held).ok()?;
         books.is_sound(&head, events).then_some(())?;
-        books.open_intent(head, events.to_vec());
+        let bytes = head.ruling_bytes.get() as usize;
+        let (archive, rest) =
+            rest.split_at_checked(bytes.next_multiple_of(size_of::<Transfer>()))?;
+        let ruling = (bytes > 0).then(|| rkyv::from_bytes::<Ruling, Failure>(&archive[..bytes]));
+        books.open_intent(
+            head,
+            events.to_vec(),
+            ruling.transpose().ok()?.map(Box::new),
+        );
         section = rest;
     }
     Some(())

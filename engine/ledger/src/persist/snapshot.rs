@@ -4,9 +4,12 @@
 //! ```text
 //! head            160 bytes: the clock, the digest and the size of each table
 //! limits          32 bytes; from version 3 on
+//! rules           an archive of the versions and the trail's end, if the group has rules
 //! horizon         72 bytes, if the group has one
 //! accounts        128 bytes each, in the wire format; from version 6 on packed in blocks
 //! credit limits   32 bytes each; from version 2 on
+//! sums            32 bytes for each customer in each total
+//! pending totals  32 bytes for each slot, up to the last that has ever counted in a total
 //! outcomes        64 bytes for each 256 rows; from version 3 on numbered, and omitted if empty
 //! reservations    144 bytes for each slot, occupied or free
 //! partners        40 bytes for each payment with another region; from version 6 on
@@ -28,18 +31,22 @@
 
 use std::vec::IntoIter;
 
+use rkyv::rancor::Failure;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::execute::capacity::TableRows;
+use crate::persist::saved_rules::SavedRules;
 use crate::records::transfer::Transfer;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
 use crate::tables::horizon::{Horizon, Recalled};
+use crate::tables::intents::IntentHead;
 use crate::tables::limit_table::LIMIT_BYTES;
 use crate::tables::outcomes::Form;
 use crate::tables::partners::PartnerPayment;
+use crate::tables::totals;
 
 /// The magic bytes at the start of a snapshot's head.
 pub(crate) const MAGIC: [u8; 8] = *b"QLEDGIMG";
@@ -97,17 +104,23 @@ pub(crate) enum Section {
     PackedAccounts = 14,
     DatedOutcomes = 15,
     Recalled = 16,
+    Rules = 17,
+    Sums = 18,
+    PendingTotals = 19,
 }
 
 impl Section {
     /// All sections, in the order in which a snapshot contains them.
-    pub(crate) const ALL: [Self; 16] = [
+    pub(crate) const ALL: [Self; 19] = [
         Self::Head,
         Self::LongBooks,
+        Self::Rules,
         Self::Horizon,
         Self::Accounts,
         Self::PackedAccounts,
         Self::CreditLimits,
+        Self::Sums,
+        Self::PendingTotals,
         Self::ReservationOutcomes,
         Self::NumberedOutcomes,
         Self::DatedOutcomes,
@@ -137,7 +150,8 @@ impl Section {
             Self::NumberedOutcomes => 72,
             Self::DatedOutcomes => 80,
             Self::Horizon => size_of::<HorizonFrame>(),
-            Self::PackedAccounts => 1,
+            Self::PackedAccounts | Self::Rules => 1,
+            Self::Sums | Self::PendingTotals => totals::ELEMENT_BYTES,
             Self::Recalled => size_of::<Recalled>(),
             Self::Reservations => 144,
             Self::PartnerPayments => size_of::<PartnerPayment>(),
@@ -270,6 +284,7 @@ pub(crate) struct Snapshot {
     undelegated: IntoIter<u128>,
     intents: IntoIter<Transfer>,
     recalled: IntoIter<Recalled>,
+    rules: IntoIter<u8>,
     /// The ledger's digest when the snapshot began.
     digest: u128,
     /// The checksum of the last chapter that was attached when the snapshot began.
@@ -329,6 +344,7 @@ impl Snapshot {
             partner_payments: Vec::from_iter(books.partners.all().copied()).into_iter(),
             undelegated: Vec::from_iter(books.transactions.undelegated.clone()).into_iter(),
             intents: intents(books).into_iter(),
+            rules: SavedRules::encode(books).into_iter(),
             digest,
             chain,
             section: Some(Section::Head),
@@ -397,6 +413,9 @@ impl Snapshot {
             }),
             Section::PackedAccounts => pack_accounts(books, out),
             Section::Recalled => take(&mut self.recalled, count, out),
+            Section::Rules => take(&mut self.rules, count, out),
+            Section::Sums => books.rules.totals.take_frozen_sums(count, out),
+            Section::PendingTotals => books.rules.totals.take_frozen_pendings(count, out),
             Section::CreditLimits => books.credit_limits.take_frozen(count, out),
             Section::LongBooks => {
                 out.extend_from_slice(self.long_books.as_slice().as_bytes());
@@ -488,12 +507,26 @@ fn pack_accounts(books: &mut Books, out: &mut Vec<u8>) -> bool {
     !accounts.is_empty()
 }
 
-/// Returns the head and the events of each intent, in the order of their numbers.
+/// Returns the head, the events and the ruling of each intent, in the order of their numbers.
 fn intents(books: &Books) -> Vec<Transfer> {
     let (open, mut elements) = (&books.transactions, Vec::new());
     for intent in open.since.keys().filter_map(|one| open.intents.get(*one)) {
-        elements.push(zerocopy::transmute!(intent.head));
+        let archive = intent.ruling.as_deref().map(rkyv::to_bytes::<Failure>);
+        let archive = archive
+            .transpose()
+            .expect("it is far below 2 GiB")
+            .unwrap_or_default();
+        let ruling_bytes = (archive.len() as u32).into();
+        elements.push(zerocopy::transmute!(IntentHead {
+            ruling_bytes,
+            ..intent.head
+        }));
         elements.extend_from_slice(&intent.events);
+        for bytes in archive.chunks(size_of::<Transfer>()) {
+            let mut padded = Transfer::default();
+            padded.as_mut_bytes()[..bytes.len()].copy_from_slice(bytes);
+            elements.push(padded);
+        }
     }
     elements
 }

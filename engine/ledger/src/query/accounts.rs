@@ -13,14 +13,16 @@ use crate::records::limits::RESULTS_MAX;
 use crate::tables::account_table::AccountRow;
 use crate::tables::books::Books;
 use crate::tables::cursors::{Cursor, Slice, Table, View};
+use crate::tables::regime::Permit;
 
 /// The number of ids that one step of a lookup searches for. Their pages are requested from spill
 /// files together.
 const STEP_IDS: usize = 32;
 
 /// Begins `lookup_accounts`, which skips unknown ids.
-pub(crate) fn lookup(books: &Books) -> Box<dyn Cursor> {
+pub(crate) fn lookup(books: &Books, permit: Permit) -> Box<dyn Cursor> {
     Box::new(Lookup {
+        permit,
         rows: Vec::new(),
         accounts: books.accounts.len(),
     })
@@ -30,6 +32,7 @@ pub(crate) fn lookup(books: &Books) -> Box<dyn Cursor> {
 /// accounts again. That is quick, because their rows and the reply are in the cache by then, and it
 /// spares the most common read from being parked.
 struct Lookup {
+    permit: Permit,
     /// The row of each id that was searched for.
     rows: Vec<Option<AccountRow>>,
     /// The number of accounts at the first slice.
@@ -41,7 +44,7 @@ impl Cursor for Lookup {
         let accounts = &slice.books.accounts;
         let ids = <[U128]>::ref_from_bytes(slice.body).unwrap_or_default();
         let append = |row: Option<AccountRow>, reply: &mut Vec<u8>| {
-            if let Some(row) = row {
+            if let Some(row) = row.filter(|row| self.permit.shows(accounts.row(*row).ledger)) {
                 reply.extend_from_slice(accounts.row(row).to_wire().as_bytes());
             }
         };
@@ -73,12 +76,13 @@ impl Cursor for Lookup {
 
 /// Begins `query_accounts`. Ledger and code are indexed, but a search by user data scans the
 /// accounts.
-pub(crate) fn query(books: &Books, filter: &QueryFilter) -> Box<dyn Cursor> {
+pub(crate) fn query(books: &Books, filter: &QueryFilter, permit: Permit) -> Box<dyn Cursor> {
     let Some(period) = filter.period() else {
         return known(Vec::new());
     };
     Box::new(Query {
         filter: *filter,
+        permit,
         walk: Walk {
             rows: books.accounts.range_within(period),
             reversed: filter.reversed(),
@@ -90,6 +94,7 @@ pub(crate) fn query(books: &Books, filter: &QueryFilter) -> Box<dyn Cursor> {
 
 struct Query {
     filter: QueryFilter,
+    permit: Permit,
     walk: Walk,
     /// The number of results that may still be returned.
     left: usize,
@@ -108,7 +113,9 @@ impl Cursor for Query {
                 accounts
                     .candidates(rows, filter.ledger.get(), filter.code.get())
                     .inspect(|_| cost = STEP_ROWS)
-                    .filter(|(_, account)| filter.selects_account(account)),
+                    .filter(|(_, account)| {
+                        filter.selects_account(account) && self.permit.shows(account.ledger)
+                    }),
             );
             if self.walk.reversed {
                 found.reverse();
@@ -130,7 +137,10 @@ impl Cursor for Query {
     }
 
     fn account_changes(&mut self, row: usize, account: &AccountState) {
-        if !self.walk.rows.contains(&row) || !self.filter.selects_account(account) {
+        if !self.walk.rows.contains(&row)
+            || !self.filter.selects_account(account)
+            || !self.permit.shows(account.ledger)
+        {
             return;
         }
         self.copies.entry(row).or_insert(*account);

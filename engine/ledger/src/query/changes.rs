@@ -1,7 +1,7 @@
 //! The queries that read the change stream, either by time range or from a sequence number on.
 //!
-//! - Every row of the transfer table is one change, except the record that ends an intent. Its
-//!   sequence number is the row number, so it is the same on every replica.
+//! - Every row of the transfer table is one change, except the record that ends an intent and the
+//!   audit trail. Its sequence number is the row number, so it is the same on every replica.
 //! - TigerBeetle's `get_change_events` omits spent ids, and Quorate's `get_changes` includes them.
 
 use zerocopy::{FromZeros, IntoBytes};
@@ -20,10 +20,15 @@ use crate::records::row::TransferRow;
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::books::Books;
 use crate::tables::cursors::Cursor;
+use crate::tables::regime::Permit;
 
 /// Begins `get_change_events`, which returns the changes within the filter's time range, oldest
 /// first.
-pub(crate) fn of_period(books: &Books, filter: &ChangeEventsFilter) -> Box<dyn Cursor> {
+pub(crate) fn of_period(
+    books: &Books,
+    filter: &ChangeEventsFilter,
+    permit: Permit,
+) -> Box<dyn Cursor> {
     let Some(period) = filter.period() else {
         return known(Vec::new());
     };
@@ -33,7 +38,8 @@ pub(crate) fn of_period(books: &Books, filter: &ChangeEventsFilter) -> Box<dyn C
         while left > 0
             && let Some(row) = rows.next()
         {
-            if slice.books.transfers.event(row).kind() != RowKind::Spent {
+            let event = slice.books.transfers.event(row);
+            if event.kind() != RowKind::Spent && permit.shows(event.fields().ledger.get()) {
                 slice
                     .reply
                     .extend_from_slice(change(slice.books, row).as_bytes());
@@ -49,7 +55,11 @@ pub(crate) fn of_period(books: &Books, filter: &ChangeEventsFilter) -> Box<dyn C
 
 /// Begins `get_changes`, which returns the changes from the filter's sequence number and timestamp
 /// on, including spent ids.
-pub(crate) fn from_number(books: &Books, filter: &ChangesFilter) -> Box<dyn Cursor> {
+pub(crate) fn from_number(
+    books: &Books,
+    filter: &ChangesFilter,
+    permit: Permit,
+) -> Box<dyn Cursor> {
     if !filter.is_sound() {
         return known(Vec::new());
     }
@@ -65,7 +75,13 @@ pub(crate) fn from_number(books: &Books, filter: &ChangesFilter) -> Box<dyn Curs
         while left > 0
             && let Some(row) = rows.next()
         {
-            if !slice.books.transfers.event(row).ends_intent() {
+            let event = slice.books.transfers.event(row);
+            // The id of a failed transfer has no ledger.
+            let is_shown = || match event.fields().ledger.get() {
+                0 => permit.shows_all(),
+                ledger => permit.shows(ledger),
+            };
+            if !event.ends_intent() && !event.has(TransferFlags::TRAIL) && is_shown() {
                 let numbered = Change {
                     number: row.0.into(),
                     reserved: 0.into(),

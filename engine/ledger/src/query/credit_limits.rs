@@ -8,6 +8,7 @@ use crate::records::limits::{LIMIT_VISITS_MAX, RESULTS_MAX};
 use crate::records::row::TransferRow;
 use crate::tables::books::Books;
 use crate::tables::cursors::Cursor;
+use crate::tables::limit_table::NO_CHANGE;
 
 /// Begins `get_credit_limits`, which returns the newest change first.
 pub(crate) fn of_account(books: &Books, filter: &CreditLimitFilter) -> Box<dyn Cursor> {
@@ -16,7 +17,9 @@ pub(crate) fn of_account(books: &Books, filter: &CreditLimitFilter) -> Box<dyn C
     };
     let row = books.accounts.find(filter.account_id.get());
     let limit = row.and_then(|row| books.credit_limits.of(books.accounts.row(row)));
-    let mut next = limit.map(|limit| TransferRow(limit.change));
+    let mut next = limit
+        .map(|limit| TransferRow(limit.change))
+        .filter(|row| row.0 != NO_CHANGE);
     let (mut left, mut visits) = (RESULTS_MAX.min(filter.limit.get() as usize), 0);
     cursor(move |slice| {
         while let Some(row) = next.filter(|_| left > 0 && visits < LIMIT_VISITS_MAX) {

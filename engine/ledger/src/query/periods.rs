@@ -15,10 +15,11 @@ use crate::records::period::{AccountSums, BalanceAt, Moment, SumsFilter};
 use crate::records::transfer::TransferFlags;
 use crate::tables::books::Books;
 use crate::tables::cursors::{Cursor, Slice};
+use crate::tables::regime::Permit;
 
 /// Begins `get_balances_at`. An account that did not exist at the requested time is omitted from
 /// the reply.
-pub(crate) fn balances_at(books: &Books) -> Box<dyn Cursor> {
+pub(crate) fn balances_at(books: &Books, permit: Permit) -> Box<dyn Cursor> {
     let ends = (books.accounts.len(), books.transfers.len());
     let (mut done, mut search) = (0, None);
     cursor(move |slice| {
@@ -26,7 +27,7 @@ pub(crate) fn balances_at(books: &Books) -> Box<dyn Cursor> {
         for moment in moments.iter().skip(done) {
             search = search
                 .take()
-                .or_else(|| LastChange::of(slice.books, moment, ends));
+                .or_else(|| LastChange::of(slice.books, moment, ends, &permit));
             if search
                 .as_mut()
                 .is_some_and(|one| !one.advance(slice, moment))
@@ -52,9 +53,15 @@ struct LastChange {
 
 impl LastChange {
     /// Begins the search among the given numbers of accounts and rows. Returns `None` if the
-    /// request is invalid or the account did not exist at its moment.
-    fn of(books: &Books, moment: &Moment, (accounts, rows): (usize, usize)) -> Option<Self> {
+    /// request is invalid, or the account is hidden or did not exist at its moment.
+    fn of(
+        books: &Books,
+        moment: &Moment,
+        (accounts, rows): (usize, usize),
+        permit: &Permit,
+    ) -> Option<Self> {
         let row = books.accounts.find(moment.account_id.get())?;
+        permit.shows(books.accounts.row(row).ledger).then_some(())?;
         let created = books.accounts.row(row).timestamp;
         let last = match moment.timestamp.get() {
             0 => TIMESTAMP_MAX,

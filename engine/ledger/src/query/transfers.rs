@@ -20,6 +20,7 @@ use crate::records::transfer::Transfer;
 use crate::tables::books::Books;
 use crate::tables::common_values::Wanted;
 use crate::tables::cursors::Cursor;
+use crate::tables::regime::Permit;
 
 /// Begins `find_used_ids`.
 pub(crate) fn used_ids(books: &Books) -> Box<dyn Cursor> {
@@ -31,7 +32,7 @@ pub(crate) fn used_ids(books: &Books) -> Box<dyn Cursor> {
 }
 
 /// Begins `lookup_transfers`, which skips unknown ids.
-pub(crate) fn lookup(books: &Books) -> Box<dyn Cursor> {
+pub(crate) fn lookup(books: &Books, permit: Permit) -> Box<dyn Cursor> {
     let (end, mut done) = (books.transfers.len(), 0);
     let mut last: Option<(u128, TransferRow)> = None;
     cursor(move |slice| {
@@ -52,7 +53,7 @@ pub(crate) fn lookup(books: &Books) -> Box<dyn Cursor> {
                 let row = transfers.find_transfer(id)?;
                 ((row.0 as usize) < end).then(|| (row, transfers.row(row)))
             });
-            if let Some((row, transfer)) = found {
+            if let Some((row, transfer)) = found.filter(|(_, one)| permit.shows(one.ledger.get())) {
                 slice.reply.extend_from_slice(transfer.as_bytes());
                 last = Some((id, row));
             }
@@ -118,21 +119,26 @@ fn search_account(
 }
 
 /// Begins `query_transfers`.
-pub(crate) fn query(books: &Books, filter: &QueryFilter) -> Box<dyn Cursor> {
-    search(books, *filter, 0..=u128::MAX)
+pub(crate) fn query(books: &Books, filter: &QueryFilter, permit: Permit) -> Box<dyn Cursor> {
+    search(books, *filter, 0..=u128::MAX, permit)
 }
 
 /// Begins `find_transfers`, whose filter also has a range of amounts.
-pub(crate) fn find(books: &Books, filter: &TransferFilter) -> Box<dyn Cursor> {
+pub(crate) fn find(books: &Books, filter: &TransferFilter, permit: Permit) -> Box<dyn Cursor> {
     match filter.amounts() {
-        Some(amounts) => search(books, filter.query, amounts),
+        Some(amounts) => search(books, filter.query, amounts, permit),
         None => known(Vec::new()),
     }
 }
 
 /// Begins a search for matching transfers. It uses the selective user-data index if the filter has
 /// user data, and otherwise the block-level index of ledger, code and amount.
-fn search(books: &Books, filter: QueryFilter, amounts: RangeInclusive<u128>) -> Box<dyn Cursor> {
+fn search(
+    books: &Books,
+    filter: QueryFilter,
+    amounts: RangeInclusive<u128>,
+    permit: Permit,
+) -> Box<dyn Cursor> {
     let Some(period) = filter.period() else {
         return known(Vec::new());
     };
@@ -143,7 +149,11 @@ fn search(books: &Books, filter: QueryFilter, amounts: RangeInclusive<u128>) -> 
     let wanted = Wanted::new(filter.ledger.get(), filter.code.get(), &amounts);
     let mut left = Left::of(filter.limit);
     let mut take = move |event: &EventRow, reply: &mut Vec<u8>| match transfer_in(event) {
-        Some(one) if filter.selects_transfer(&one) && amounts.contains(&one.amount.get()) => {
+        Some(one)
+            if filter.selects_transfer(&one)
+                && amounts.contains(&one.amount.get())
+                && permit.shows(one.ledger.get()) =>
+        {
             reply.extend_from_slice(one.as_bytes());
             left.count()
         }

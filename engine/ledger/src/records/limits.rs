@@ -6,8 +6,8 @@
 //! - Limits bound the use of memory, but no memory is allocated in advance.
 
 pub use raft::levels::{
-    BACKUP_LEVEL, HORIZON_LEVEL, LANES_LEVEL, LONG_BOOKS_LEVEL, PACKING_LEVEL, SAFE_RETRIES_LEVEL,
-    SPARSE_LEVEL,
+    BACKUP_LEVEL, HORIZON_LEVEL, LANES_LEVEL, LONG_BOOKS_LEVEL, PACKING_LEVEL, RULES_LEVEL,
+    SAFE_RETRIES_LEVEL, SPARSE_LEVEL,
 };
 pub(crate) use raft::levels::{CREDIT_LIMITS_LEVEL, TRANSACTIONS_LEVEL};
 use thiserror::Error;

@@ -77,6 +77,20 @@ pub enum Mutant {
     NeverEvicts,
     /// The pages of old history are used without being verified.
     PagesUnchecked,
+    /// Every client may do everything, whatever the rules say.
+    RightsIgnored,
+    /// A version of the rules is accepted with too few signatures.
+    SignaturesIgnored,
+    /// Each new version of the rules begins its totals at zero.
+    VersionResetsTotals,
+    /// The post of a pending transfer is not judged by the rules.
+    PostsNotJudged,
+    /// A chain over groups that is voided keeps its share of a total.
+    VoidKeepsTotal,
+    /// The transfers that a chain sends to other regions are not judged at home.
+    OutgoingNotJudged,
+    /// An answer that confirms an earlier event does not wait for the sites that the rules demand.
+    RepeatsSkipSites,
 }
 
 #[cfg(feature = "mutants")]

@@ -306,6 +306,50 @@ statuses! {
     }
 }
 
+statuses! {
+    /// The answer to one event of `amend_accounts`. A number that `set_credit_limits` also uses has
+    /// the corresponding meaning.
+    #[non_exhaustive]
+    AmendmentStatus {
+        /// The amendment is in force from this moment on.
+        Created = 0xFFFF_FFFF, "created";
+        /// An identical amendment exists already.
+        Exists = 46, "exists";
+        /// The id is taken by a transfer, or by another change.
+        IdAlreadyTaken = 36, "id_already_taken";
+        /// The id, the kind, the name or the reserved field is invalid.
+        Malformed = 4, "malformed";
+        /// The group holds as many transfers as it was configured for, and amendments are counted
+        /// among them.
+        TransfersFull = 1002, "transfers_full";
+        /// There is no such account, or the client lacks the right in its ledger.
+        AccountNotFound = 21, "account_not_found";
+        /// The account is of another ledger.
+        MustHaveTheSameLedgerAsAccount = 24, "must_have_the_same_ledger_as_account";
+        /// No version of the rules names this mark, or no rule with a total has this name.
+        NameNotFound = 1005, "name_not_found";
+    }
+}
+
+statuses! {
+    /// The answer to `put_rules` and `adopt_rules`.
+    #[non_exhaustive]
+    PutRulesStatus {
+        /// The group has accepted the version.
+        Created = 0xFFFF_FFFF, "created";
+        /// The body is no version of the rules.
+        Malformed = 4, "malformed";
+        /// This version is the group's newest already.
+        Exists = 46, "exists";
+        /// The version's number is not the one after that of the group's newest.
+        NotTheNextVersion = 1006, "not_the_next_version";
+        /// Fewer than two approvers of the version before have signed this one.
+        TooFewSignatures = 1007, "too_few_signatures";
+        /// This version and the earlier ones together name more than 32 marks.
+        TooManyMarks = 1008, "too_many_marks";
+    }
+}
+
 impl CreateTransferStatus {
     /// Returns whether this failure makes the transfer's id unusable. Its cause is transient, so a
     /// retry could otherwise succeed. To keep the outcome of an id final, the ledger remembers the

@@ -135,7 +135,8 @@ pub struct Reserve {
     pub after: U64,
     /// The address of the group that decides the transaction's outcome.
     pub first_group: U64,
-    /// The number of events that follow this header.
+    /// The number of the group's own events, which follow this header. From level 5 on, the upper 16
+    /// bits may count further events after those; see [`Self::with_outgoing`].
     pub events: U32,
     /// The bytes of a [`Context`]. Groups below level 5 ignore them.
     pub reserved: [u8; 28],
@@ -198,6 +199,19 @@ impl Reserve {
     #[must_use]
     pub fn context(&self) -> Context {
         zerocopy::transmute!(self.reserved)
+    }
+
+    /// Returns the same request, in which this many transfers for other regions follow the group's own
+    /// events. The group judges them by its rules, and an objection to one counts on from its own.
+    #[must_use]
+    pub fn with_outgoing(mut self, outgoing: u16) -> Self {
+        self.events
+            .set(self.own_events() as u32 | u32::from(outgoing) << 16);
+        self
+    }
+
+    pub(crate) fn own_events(&self) -> usize {
+        usize::from(self.events.get() as u16)
     }
 
     /// Returns the same request with these facts about the whole chain.
@@ -470,11 +484,19 @@ pub const NUMBER_TAKEN: u32 = 1102;
 /// The status of a [`State::Busy`] answer if an earlier part must wait; see [`Context::FOLLOWS`].
 pub const QUEUED: u32 = 1104;
 
-/// Parses the body of a `reserve` request into headers with their events. Returns `None` if the
-/// body is invalid.
+/// The status in a void, or in the state of a transaction, that replaces a cause which another region
+/// must not learn. The group whose event has failed recognises that event by its fingerprint.
+pub const CONCEALED: u32 = 1106;
+
+/// Parses the body of a `reserve` request into headers with the group's own events. Returns `None` if
+/// the body is invalid.
 #[must_use]
 pub fn reserves(body: &[u8]) -> Option<Vec<(&Reserve, &[Transfer])>> {
-    Reserves::parse(body)
+    let all = Reserves::parse(body)?.into_iter();
+    Some(
+        all.map(|(head, events)| (head, &events[..head.own_events()]))
+            .collect(),
+    )
 }
 
 /// Parses the body of a `resolve` request. Returns `None` if the body is invalid, or if it
@@ -498,7 +520,8 @@ pub(crate) trait Framed<'a>: Sized {
     fn parse(body: &'a [u8]) -> Option<Self>;
 }
 
-/// The body of `reserve` (204): one header for each transaction, followed by the group's events.
+/// The body of `reserve` (204): one header for each transaction, followed by the group's own events
+/// and the outgoing ones.
 pub(crate) type Reserves<'a> = Vec<(&'a Reserve, &'a [Transfer])>;
 /// The body of `resolve` (205).
 pub(crate) type Resolves<'a> = &'a [Resolve];
@@ -514,8 +537,9 @@ impl<'a> Framed<'a> for Reserves<'a> {
         let mut all = Vec::new();
         while !body.is_empty() {
             let (head, rest) = Reserve::ref_from_prefix(body).ok()?;
-            let events = head.events.get() as usize;
-            let sound = is_number(head.number.get()) && (1..=EVENTS_MAX).contains(&events);
+            let events = head.own_events() + (head.events.get() >> 16) as usize;
+            let sound =
+                is_number(head.number.get()) && head.own_events() > 0 && events <= EVENTS_MAX;
             if !sound {
                 return None;
             }

@@ -199,6 +199,8 @@ impl TransferFlags {
     /// The internal flag of a cross-group transaction's reservation. Its `pending_id` is the id
     /// that the posted transfer will have.
     pub(crate) const PROMISE: Self = Self(1 << 10);
+    /// The internal flag of a row of the audit trail, which always has [`Self::SPENT`] too.
+    pub(crate) const TRAIL: Self = Self(1 << 9);
     /// The internal flag of a row that records an expiry and is not a transfer.
     pub(crate) const EXPIRY: Self = Self(1 << 15);
     /// The internal flag of a row that only uses up an id and is not a transfer.

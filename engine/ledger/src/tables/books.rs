@@ -27,6 +27,7 @@ use crate::tables::open_transactions::OpenTransactions;
 use crate::tables::outcomes::Ended;
 use crate::tables::partners::Partners;
 use crate::tables::pending::{Pendings, Reservation, Slot};
+use crate::tables::regime::Regime;
 use crate::tables::transfer_table::{Counts, TransferTable};
 
 /// All replicated state of a ledger except its clock and its digest.
@@ -40,6 +41,7 @@ pub(crate) struct Books {
     /// The open cross-group transactions.
     pub(crate) transactions: OpenTransactions,
     pub(crate) partners: Partners,
+    pub(crate) rules: Regime,
     /// An index of the in-memory transfers by account and user data. It is not replicated state.
     pub(crate) blocks: FindBlocks,
     /// True once the group has reached [`crate::limits::SAFE_RETRIES_LEVEL`].
@@ -56,6 +58,7 @@ impl Books {
             hasher,
             transactions: OpenTransactions::new(hasher),
             partners: Partners::default(),
+            rules: Regime::new(hasher),
             blocks: FindBlocks::default(),
             has_safe_retries: false,
         }
@@ -102,6 +105,14 @@ impl Books {
     pub(crate) fn next_expiry(&self) -> Option<u64> {
         let next = self.pendings.next_expiry();
         next.filter(|_| !self.transactions.intents.has_imports)
+    }
+
+    /// Returns the time of the next change that no client asks for.
+    pub(crate) fn next_due(&self) -> Option<u64> {
+        self.next_expiry()
+            .into_iter()
+            .chain(self.rules.next_switch())
+            .min()
     }
 
     /// Indexes the transfers that a command has added.
@@ -231,6 +242,7 @@ impl Books {
         self.accounts.freeze();
         self.pendings.freeze();
         self.credit_limits.freeze();
+        self.rules.totals.freeze();
     }
 
     /// Ends the snapshot and frees its copies.
@@ -239,6 +251,7 @@ impl Books {
         self.accounts.thaw();
         self.pendings.thaw();
         self.credit_limits.thaw();
+        self.rules.totals.thaw();
     }
 
     /// Prepares the empty books for restoring a snapshot.
@@ -321,6 +334,6 @@ impl Books {
     /// Returns the bytes of memory that all tables use.
     pub(crate) fn bytes(&self) -> usize {
         let state = self.accounts.bytes() + self.transfers.bytes() + self.pendings.bytes();
-        state + self.credit_limits.bytes() + self.blocks.bytes()
+        state + self.credit_limits.bytes() + self.blocks.bytes() + self.rules.totals.bytes()
     }
 }

@@ -7,6 +7,7 @@
 //! - the balances and flags of every affected account, read back from its row after the transfer,
 //!   so that a corrupt row shows at its next use;
 //! - each change of a credit limit;
+//! - each record of the audit trail, and the sums in which each transfer counts;
 //! - each expiry, and each account that a failed chain rolled back;
 //! - the reply to every command, so that refusals count too;
 //! - the clock and the row counts, which are added when the digest is read.
@@ -118,6 +119,17 @@ impl Digest {
     /// Adds a change of a credit limit to the digest.
     pub(crate) fn limited(&mut self, change: &CreditLimit) {
         self.fold(xxh3_64(change.as_bytes()));
+    }
+
+    /// Adds the hash of a new record of the audit trail to the digest.
+    pub(crate) fn recorded(&mut self, hash: &[u8; 32]) {
+        self.fold(xxh3_64(hash));
+    }
+
+    /// Adds the new sums of a transfer's totals to the digest.
+    #[inline]
+    pub(crate) fn counted(&mut self, sums: u128) {
+        self.fold(pair(sums, 10));
     }
 
     /// Adds the reply to a command to the digest.

@@ -108,7 +108,7 @@ impl OldRows {
         let (row, fields) = (recalled.row.get() as usize, recalled.event.fields());
         if row < self.rows() {
             self.recalled.insert(row, *recalled);
-            if recalled.event.kind() != RowKind::Expiry {
+            if recalled.event.has_id() {
                 self.ids.insert(fields.id.get(), row);
             }
             if recalled.event.kind() == RowKind::Transfer {

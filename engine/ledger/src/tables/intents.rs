@@ -13,8 +13,10 @@ use crate::memory::prefetch::prefetch;
 use crate::records::row::Record;
 use crate::records::transaction::Context;
 use crate::records::transfer::Transfer;
+use crate::tables::regime::Ruling;
 
-/// The facts about an intent. A snapshot stores them as they are, followed by the intent's events.
+/// The facts about an intent. A snapshot stores them as they are, followed by the intent's events
+/// and its ruling.
 #[derive(Clone, Copy, Debug, Default, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct IntentHead {
@@ -41,7 +43,9 @@ pub(crate) struct IntentHead {
     pub(crate) reason: [U32; 2],
     /// The fingerprint of that event, or 0.
     pub(crate) culprit: U64,
-    pub(crate) reserved: [u8; 16],
+    /// The size of the archive of the intent's ruling in a snapshot, or 0 if it has none.
+    pub(crate) ruling_bytes: U32,
+    pub(crate) reserved: [u8; 12],
 }
 
 const _: () = assert!(size_of::<IntentHead>() == size_of::<Transfer>());
@@ -102,6 +106,8 @@ pub(crate) struct Intent {
     /// and are kept in this form too.
     pub(crate) events: Vec<Transfer>,
     pub(crate) claims: Vec<(u128, Claim)>,
+    /// It is `None` if the group had no rules when it made the intent.
+    pub(crate) ruling: Option<Box<Ruling>>,
 }
 
 /// The open intents of a group.

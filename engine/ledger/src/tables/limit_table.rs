@@ -1,22 +1,25 @@
-//! The table of credit limits, with one row for each account that ever had one.
+//! The table of credit limits and marks, with one row for each account that ever had either.
 
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 use crate::memory::account_state::AccountState;
 use crate::memory::freezing::{Freeze, Freezing};
 
-/// The limit of one account.
+/// The limit and the marks of one account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C)]
 pub(crate) struct LimitState {
     pub(crate) amount: u128,
-    /// The transfer-table row of the newest change to this limit.
+    /// The transfer-table row of the newest change to this limit, or [`NO_CHANGE`].
     pub(crate) change: u64,
     /// The account's row in the account table.
     pub(crate) account: u32,
-    /// Padding that brings the struct to 32 bytes.
-    pub(crate) reserved: u32,
+    /// The account's marks, with the bits that [`crate::tables::regime::Regime::marks`] names.
+    pub(crate) marks: u32,
 }
+
+/// The value of [`LimitState::change`] for an account that has only ever had marks.
+pub(crate) const NO_CHANGE: u64 = u64::MAX;
 
 impl Freeze for LimitState {}
 
@@ -43,6 +46,7 @@ impl CreditLimits {
         self.rows.len()
     }
 
+    #[inline]
     pub(crate) fn of(&self, account: &AccountState) -> Option<&LimitState> {
         let place = (account.credit_limit as usize).checked_sub(1)?;
         Some(self.rows.get(place))
@@ -85,7 +89,7 @@ impl CreditLimits {
             out.extend_from_slice(&limit.amount.to_le_bytes());
             out.extend_from_slice(&limit.account.to_le_bytes());
             out.extend_from_slice(&limit.change.to_le_bytes());
-            out.extend_from_slice(&limit.reserved.to_le_bytes());
+            out.extend_from_slice(&limit.marks.to_le_bytes());
         };
         self.rows.take_frozen(count, each)
     }

@@ -156,7 +156,8 @@ impl OpenTransactions {
     }
 }
 
-fn count_down<K: Ord>(counts: &mut BTreeMap<K, u64>, key: K, by: u64) {
+/// Lowers a count, and removes it when it reaches zero.
+pub(crate) fn count_down<K: Ord>(counts: &mut BTreeMap<K, u64>, key: K, by: u64) {
     match counts.get_mut(&key) {
         Some(count) if *count > by => *count -= by,
         _ => drop(counts.remove(&key)),

@@ -54,6 +54,8 @@ pub(crate) struct Counts {
     pub(crate) transfers: u64,
     pub(crate) spent: u64,
     pub(crate) expiries: u64,
+    /// The rows of the audit trail that have no id. Its keys count as spent ids.
+    pub(crate) trail: u64,
     /// The sum of the hashes of all transfer ids, with which a client can verify that each transfer
     /// is stored exactly once.
     pub(crate) id_sum: u128,
@@ -392,7 +394,15 @@ impl TransferTable {
         self.push_spent(row, change.id.get(), hash)
     }
 
-    fn push_spent(&mut self, row: EventRow, id: u128, hash: u64) -> TransferRow {
+    /// Appends a row of the audit trail that has no id.
+    pub(crate) fn push_trail(&mut self, row: EventRow) {
+        self.rows.push(row);
+        self.rows.settle_nothing();
+        self.counts.trail += 1;
+    }
+
+    /// Appends a row that uses up an id with this `hash`.
+    pub(crate) fn push_spent(&mut self, row: EventRow, id: u128, hash: u64) -> TransferRow {
         assert!(!self.full(), "the limit is checked before an id is spent");
         let row = self.rows.push(row);
         self.rows.settle_nothing();
@@ -510,7 +520,7 @@ impl TransferTable {
             _ => timestamp > self.last_timestamp,
         };
         let hash = self.hasher.hash(id);
-        let has_id = row.kind() != RowKind::Expiry;
+        let has_id = row.has_id();
         let known =
             has_id && (id == 0 || id > self.runs.highest() || self.find_recent(id, hash).is_some());
         let wide = both.is_wide() == row.has(TransferFlags::WIDE);

@@ -3,6 +3,8 @@
 //! Reservations are created and resolved like other pending transfers, but their ids are derived
 //! from the transaction's number. The transfers of an intent are stored without a second validation.
 
+use rules::facts::Facts;
+
 use crate::execute::batch::Creation;
 use crate::execute::create_transfers::{PLACES, TransferCreation};
 use crate::execute::new_transfer::Movement;
@@ -11,6 +13,7 @@ use crate::records::row::TransferRow;
 use crate::records::status::CreateTransferStatus;
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::lane::Timestamps;
+use crate::tables::totals::Counted;
 use crate::tables::transfer_table::Known;
 
 impl TransferCreation<'_> {
@@ -27,9 +30,9 @@ impl TransferCreation<'_> {
     }
 
     /// Executes events that were validated earlier and have their final amounts, using consecutive
-    /// timestamps from `times`. This cannot fail.
-    pub(crate) fn store_all(&mut self, times: Timestamps) {
-        let events = self.events;
+    /// timestamps from `times`. This cannot fail. `counted` has those that are in totals already.
+    pub(crate) fn store_all(&mut self, times: Timestamps, counted: &[(Facts, Counted)]) {
+        let (events, mut counted) = (self.events, counted.iter().peekable());
         for (place, event) in events.iter().enumerate() {
             self.look_ahead(place);
             let (ahead, amount) = (self.ahead[place % PLACES], event.amount.get());
@@ -62,6 +65,12 @@ impl TransferCreation<'_> {
                 timestamp,
             };
             self.carry_out(event, &movement, ahead.id_hash);
+            let is_it = |(facts, _): &&(Facts, _)| {
+                facts.id == event.id.get() && facts.foreign_debit.is_none()
+            };
+            if let Some((_, totals)) = counted.next_if(is_it) {
+                self.note_totals(event, &ahead, *totals);
+            }
         }
     }
 

@@ -1,6 +1,6 @@
 //! The scratch buffers of a chapter writer.
 
-use crate::chapter::event_row::{EventRow, RowKind};
+use crate::chapter::event_row::EventRow;
 use crate::chapter::find_blocks::{Field, Key, keys};
 use crate::chapter::hash_index::{Shape, joined};
 use crate::chapter::index_slice::IndexSlice;
@@ -50,7 +50,7 @@ impl Room {
                 #[inline(always)]
                 |key| deal(fields, shape, key, place),
             );
-            if event.kind() != RowKind::Expiry {
+            if event.has_id() {
                 let id = event.fields().id.get();
                 deal(ids, shape, Key::new(Field::Id, id), place);
                 (least, largest) = (least.min(id), largest.max(id));

@@ -1,0 +1,109 @@
+//! Sets and removes the marks of accounts, and adds to totals what customers have used elsewhere.
+//!
+//! One client can do so at once, because a sanction cannot wait for signatures. Each amendment uses up
+//! its id, and is recorded in the audit trail.
+
+use rules::rights::Right;
+use rules::trail::{Change, Event, Subject};
+use xxhash_rust::xxh3::xxh3_128;
+use zerocopy::IntoBytes;
+
+use crate::chapter::event_row::EventRow;
+use crate::execute::enforcement::account_facts;
+use crate::records::amendment::Amendment;
+use crate::records::status::{AmendmentStatus as S, CreateResult};
+use crate::tables::account_table::AccountRow;
+use crate::tables::books::Books;
+use crate::tables::digest::Digest;
+
+impl Books {
+    /// Validates an amendment, and applies it at the time `at` if it is valid.
+    pub(crate) fn amend(
+        &mut self,
+        digest: &mut Digest,
+        event: &Amendment,
+        at: u64,
+    ) -> CreateResult {
+        let (id, fingerprint) = (event.id.get(), xxh3_128(event.as_bytes()) | 1);
+        if let Some(row) = self.transfers.event_of(id) {
+            return match row.as_trail_key() {
+                Some((known, then)) if known == fingerprint => {
+                    CreateResult::new(then, S::Exists.number())
+                }
+                _ => CreateResult::new(at, S::IdAlreadyTaken.number()),
+            };
+        }
+        let status = match self.change_account(event, at) {
+            Ok(change) => {
+                let row = EventRow::trail_key(id, fingerprint, at, self.transfers.last_timestamp());
+                self.transfers.push_spent(row, id, self.hasher.hash(id));
+                self.record(digest, at, || Event::Change(Box::new(change)));
+                S::Created
+            }
+            Err(status) => status,
+        };
+        self.record_refusal(digest, at);
+        CreateResult::new(at, status.number())
+    }
+
+    fn change_account(&mut self, event: &Amendment, at: u64) -> Result<Change, S> {
+        let (id, account_id, value) = (event.id.get(), event.account_id.get(), event.value.get());
+        let parsed = event.parse().filter(|_| ![0, u128::MAX].contains(&id));
+        let (subject, name) = parsed.ok_or(S::Malformed)?;
+        if self.transactions.has_promised(id) {
+            return Err(S::IdAlreadyTaken);
+        }
+        if self.transfers.full() {
+            return Err(S::TransfersFull);
+        }
+        let row = self.accounts.find(account_id).ok_or(S::AccountNotFound)?;
+        let ledger = self.accounts.row(row).ledger;
+        let right = match subject {
+            Subject::Mark => Right::Mark,
+            Subject::Unmark => Right::Unmark,
+            _ => Right::Count,
+        };
+        if !self.rules.allows(right, ledger) {
+            let (facts, status) = (
+                account_facts(id, account_id, ledger, value),
+                S::AccountNotFound,
+            );
+            self.rules
+                .deny(subject, &facts, (right, ledger), status.number());
+            return Err(status);
+        }
+        if ledger != event.ledger.get() {
+            return Err(S::MustHaveTheSameLedgerAsAccount);
+        }
+        match subject {
+            Subject::Count => self.count(row, name, value, at)?,
+            _ => self.set_mark(row, name, subject == Subject::Mark)?,
+        }
+        Ok(Change::new(subject, id, (account_id, ledger), name, value))
+    }
+
+    fn set_mark(&mut self, row: AccountRow, name: &str, is_set: bool) -> Result<(), S> {
+        let bit = self.rules.marks.iter().position(|known| known == name);
+        let bit = bit.ok_or(S::NameNotFound)?;
+        let marks = &mut self.limit_state_mut(row).marks;
+        *marks = *marks & !(1 << bit) | u32::from(is_set) << bit;
+        Ok(())
+    }
+
+    /// Adds to the total of a rule, both in the version in force and in the one that waits.
+    fn count(&mut self, row: AccountRow, name: &str, value: u128, at: u64) -> Result<(), S> {
+        let mut tables = Vec::from_iter(self.rules.editions().filter_map(|edition| {
+            let rules = &edition.policy().rules;
+            let place = rules.iter().position(|rule| rule.name == name)?;
+            Some((edition.serials[place], rules[place].total?.sum.per))
+        }));
+        tables.dedup();
+        let party = self.party(self.accounts.row(row));
+        for (serial, per) in &tables {
+            (self.rules.totals).change(*serial, per.key(&party), at, |used| {
+                used.saturating_add(value)
+            });
+        }
+        tables.first().map(drop).ok_or(S::NameNotFound)
+    }
+}

@@ -1,0 +1,174 @@
+//! The execution of a transfer in a group that has rules. It is apart from the plain path, so that a
+//! group without rules pays only for one branch.
+
+use rows::widest;
+use rules::policy::Per;
+use rules::rights::Right;
+use rules::trail::Subject;
+
+use crate::execute::create_transfers::ahead::{AHEAD, Ahead};
+use crate::execute::create_transfers::{PLACES, TransferCreation};
+use crate::execute::enforcement::own_facts;
+use crate::execute::{new_transfer, resolution};
+use crate::records::status::CreateTransferStatus as S;
+use crate::records::transfer::{Transfer, TransferFlags};
+use crate::tables::account_table::AccountRow;
+use crate::tables::totals::Counted;
+
+/// The number of events between the steps that prefetch a customer's sums. A customer is known only
+/// once the debit account has arrived, so two such steps must fit into the pipeline's last stage.
+pub(super) const SUMS_AHEAD: usize = AHEAD / 2;
+
+impl TransferCreation<'_> {
+    /// Validates and executes an event whose id is new.
+    #[inline(never)]
+    pub(super) fn settle_by_rules(
+        &mut self,
+        event: &Transfer,
+        ahead: &Ahead,
+        at: u64,
+    ) -> Result<u64, S> {
+        if event.flags().has(TransferFlags::RESOLVING) {
+            return self.resolve_by_rules(event, ahead, at);
+        }
+        widest!(self.move_by_rules(event, ahead, at))
+    }
+
+    #[inline(always)]
+    fn move_by_rules(&mut self, event: &Transfer, ahead: &Ahead, at: u64) -> Result<u64, S> {
+        let (books, sides) = (&*self.books, self.sides(event, ahead));
+        let may_pay = |row: &AccountRow| {
+            books
+                .rules
+                .allows(Right::Pay, books.accounts.row(*row).ledger)
+        };
+        let visible = (sides.0.filter(may_pay), sides.1.filter(may_pay));
+        let movement = match new_transfer::judge(books, event, visible, at) {
+            Ok(movement) => movement,
+            Err(status @ S::DebitAccountNotFound) => {
+                return Err(self.not_found(event, sides.0, status));
+            }
+            Err(status @ S::CreditAccountNotFound) => {
+                return Err(self.not_found(event, sides.1, status));
+            }
+            Err(status) => return Err(status),
+        };
+        self.may_close(event)?;
+        let mut facts = books.facts(event, movement.debit, movement.credit);
+        facts.amount = movement.amount;
+        let counted = self.books.rules.judge_transfer(self.digest, &facts, at)?;
+        self.carry_out(event, &movement, ahead.id_hash);
+        self.note_totals(event, ahead, counted);
+        Ok(movement.timestamp)
+    }
+
+    /// Remembers the totals of an event that has just been stored, if it is pending.
+    #[inline(always)]
+    pub(super) fn note_totals(&mut self, event: &Transfer, ahead: &Ahead, counted: Counted) {
+        if !counted.is_empty() && event.flags().has(TransferFlags::PENDING) {
+            let slot = self.books.pendings.find(event.id.get(), ahead.id_hash);
+            (self.books.rules.totals).set_pending(slot.expect("it was opened"), counted);
+        }
+    }
+
+    /// Explains the status for an account that was not found, if the account is only hidden.
+    #[cold]
+    fn not_found(&mut self, event: &Transfer, account: Option<AccountRow>, status: S) -> S {
+        if let Some(row) = account {
+            let missing = (Right::Pay, self.books.accounts.row(row).ledger);
+            (self.books.rules).deny(
+                Subject::Transfer,
+                &own_facts(event),
+                missing,
+                status.number(),
+            );
+        }
+        status
+    }
+
+    fn resolve_by_rules(&mut self, event: &Transfer, ahead: &Ahead, at: u64) -> Result<u64, S> {
+        resolution::malformed(event, event.flags())?;
+        if let Some(pending) = self.hidden(event.pending_id.get()) {
+            let (mut facts, status) = (own_facts(&pending), S::PendingTransferNotFound);
+            facts.id = event.id.get();
+            let missing = (Right::Pay, facts.ledger);
+            (self.books.rules).deny(Subject::Resolution, &facts, missing, status.number());
+            return Err(status);
+        }
+        let resolution = resolution::judge(self.books, event, ahead.pending_hash, at)?;
+        if event.flags().has(TransferFlags::POST_PENDING_TRANSFER) {
+            let pending = &resolution.reservation;
+            let mut facts = self
+                .books
+                .facts(&pending.transfer, pending.debit, pending.credit);
+            facts.id = event.id.get();
+            self.books.rules.judge_post(&facts)?;
+        }
+        self.resolve(event, &resolution, ahead);
+        Ok(resolution.timestamp)
+    }
+
+    /// Returns the transfer with this id, if the client may not pay in its ledger.
+    fn hidden(&self, id: u128) -> Option<Transfer> {
+        let books = &*self.books;
+        books
+            .rules
+            .acting
+            .as_ref()
+            .filter(|acting| acting.permit.is_restricted())?;
+        let stored = || Some(books.transfers.row(books.transfers.find_transfer(id)?));
+        let transfer = books.open_pending(id).or_else(stored)?;
+        (!books.rules.allows(Right::Pay, transfer.ledger.get())).then_some(transfer)
+    }
+
+    /// Returns the status that the client gets for a refused event. The first difference from a
+    /// hidden transfer would let it guess that transfer's fields one by one.
+    #[inline(never)]
+    pub(super) fn disclosed(&mut self, event: &Transfer, status: S) -> S {
+        if !self.has_rules {
+            return status;
+        }
+        if status == S::Exists {
+            self.books.rules.demand_all_sites();
+        }
+        match status.name().starts_with("exists_") && self.hidden(self.own_id(event)).is_some() {
+            true => S::ExistsWithDifferentLedger,
+            false => status,
+        }
+    }
+
+    /// Prefetches the sums of the events from `place` on, and the buckets of the events after those.
+    #[inline(never)]
+    pub(super) fn prefetch_sums(&self, place: usize) {
+        let books = &*self.books;
+        let Some(edition) = &books.rules.in_force else {
+            return;
+        };
+        let ledger = self.events[place].ledger.get();
+        for rule in &edition.with_totals {
+            let (when, serial) = (&edition.policy().rules[*rule].when, edition.serials[*rule]);
+            let table = books
+                .rules
+                .totals
+                .table(serial)
+                .expect("the version has it");
+            if when
+                .ledgers
+                .as_ref()
+                .is_some_and(|all| !all.contains(ledger))
+            {
+                continue;
+            }
+            let keys = |first: usize| {
+                let places = first..self.events.len().min(first + SUMS_AHEAD);
+                let accounts = places.filter_map(|place| self.ahead[place % PLACES].debit);
+                accounts.map(|row| match table.sum.per {
+                    Per::Owner => books.accounts.row(row).user_data_128,
+                    _ => books.accounts.row(row).id,
+                })
+            };
+            keys(place).for_each(|key| table.prefetch_row(key));
+            keys(place + SUMS_AHEAD).for_each(|key| table.prefetch_index(key));
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! Applies the rules to a group's part of a cross-group transaction.
+//!
+//! - A part is judged only when it is reserved, because resolving it must not fail.
+//! - Its transfers count in their totals while the intent is open, and a void gives them back.
+//! - The first group at home also judges the transfers that the chain sends to other regions, before
+//!   any of them is sent. The audit trail keeps each.
+
+use rules::facts::Facts;
+use rules::judge::Cause;
+use rules::rights::Right;
+use rules::trail::{Entry, Event, Subject};
+
+use crate::execute::enforcement::own_facts;
+use crate::execute::transactions::Transacting;
+use crate::records::mutants::{Mutant, is_planted};
+use crate::records::regime::refusal_key;
+use crate::records::status::CreateTransferStatus;
+use crate::records::transaction::{Answer, Context, State, hash_of, reservation_id};
+use crate::records::transfer::Transfer;
+use crate::tables::books::Books;
+use crate::tables::digest::Digest;
+use crate::tables::intents::IntentHead;
+use crate::tables::regime::{Regime, Ruling};
+
+impl Regime {
+    /// Begins to collect what the rules make of a part, if the group has rules.
+    pub(super) fn begin_ruling(&mut self, context: &Context, has_outgoing: bool) {
+        let version = self.version();
+        let Some(acting) = &mut self.acting else {
+            return;
+        };
+        // Only the gate sees the outgoing transfers, so the chain's other groups at home assume the
+        // strictest rule for them.
+        let is_blind = context.has(Context::AT_HOME) && context.gate != 0 && !has_outgoing;
+        let rules = self
+            .in_force
+            .iter()
+            .flat_map(|edition| &edition.policy().rules);
+        let outgoing = rules
+            .take_while(|_| is_blind)
+            .filter(|rule| rule.is_outgoing);
+        self.sites = outgoing.map(|rule| rule.sites).max().unwrap_or(0);
+        acting.ruling = Some(Box::new(Ruling {
+            caller: acting.caller.as_str().to_owned(),
+            version,
+            ..Ruling::default()
+        }));
+    }
+}
+
+impl Books {
+    /// Judges the outgoing transfers of a chain whose first transfer at home debits `payer`. Returns the
+    /// index and the status of the first that is refused.
+    pub(super) fn judge_outgoing(
+        &mut self,
+        payer: u128,
+        outgoing: &[Transfer],
+        at: u64,
+    ) -> Option<(usize, u32)> {
+        self.rules
+            .acting
+            .as_ref()
+            .filter(|_| !is_planted(Mutant::OutgoingNotJudged))?;
+        let payer = self.party(self.accounts.row(self.accounts.find(payer)?));
+        outgoing.iter().enumerate().find_map(|(place, event)| {
+            let mut facts = own_facts(event);
+            (facts.foreign_debit, facts.debit) = (Some(facts.debit.id), payer);
+            Some((place, self.judge_one_outgoing(&facts, at).err()?.number()))
+        })
+    }
+
+    fn judge_one_outgoing(&mut self, facts: &Facts, at: u64) -> Result<(), CreateTransferStatus> {
+        if self
+            .transfers
+            .find(refusal_key(Subject::Outgoing, facts.id))
+            .is_some()
+        {
+            return Err(CreateTransferStatus::IdAlreadyFailed);
+        }
+        if !self.rules.allows(Right::Pay, facts.ledger) {
+            let status = CreateTransferStatus::DebitAccountNotFound;
+            (self.rules).deny(
+                Subject::Outgoing,
+                facts,
+                (Right::Pay, facts.ledger),
+                status.number(),
+            );
+            return Err(status);
+        }
+        self.rules
+            .judge_transfer(&mut Digest::default(), facts, at)?;
+        let ruling = self
+            .rules
+            .acting
+            .as_mut()
+            .and_then(|acting| acting.ruling.as_mut());
+        ruling.expect("a rehearsal has begun").outgoing.push(*facts);
+        Ok(())
+    }
+
+    /// Notes the sums that a rehearsal has changed, before it is rolled back.
+    pub(super) fn note_changed_sums(&mut self) {
+        if let Some(ruling) = self
+            .rules
+            .acting
+            .as_mut()
+            .and_then(|acting| acting.ruling.as_mut())
+        {
+            ruling.sums.extend(self.rules.totals.changed_by_chain());
+            ruling.sums.sort_unstable();
+            ruling.sums.dedup();
+        }
+    }
+
+    /// Returns the ruling of a rehearsal, in which this event has failed if one is given.
+    pub(super) fn end_ruling(&mut self, failed: Option<&Transfer>) -> Option<Box<Ruling>> {
+        let acting = self.rules.acting.as_mut()?;
+        let (mut ruling, refusal) = (acting.ruling.take()?, acting.refusal.take());
+        ruling.sites = self.rules.sites;
+        if let Some(failed) = failed {
+            ruling.has_new_key = refusal
+                .as_ref()
+                .is_some_and(|refusal| self.is_new_key(refusal));
+            ruling.refusal =
+                refusal.map(|refusal| (*refusal, hash_of(std::slice::from_ref(failed))));
+            (ruling.counted, ruling.sums, ruling.outgoing) = Default::default();
+        }
+        Some(ruling)
+    }
+
+    /// Returns whether a ruling refuses a transfer for a sum that depends on another open intent.
+    pub(super) fn is_provisional(&self, ruling: &Ruling) -> bool {
+        let is_open = || {
+            let ((refusal, _), edition) = (ruling.refusal.as_ref()?, self.rules.in_force.as_ref()?);
+            let rule = usize::from(
+                refusal
+                    .rule
+                    .filter(|_| matches!(refusal.cause, Cause::Total { .. }))?,
+            );
+            let total = edition.policy().rules[rule].total?;
+            let sum = (
+                edition.serials[rule],
+                total.sum.per.key(&refusal.facts.debit),
+            );
+            Some(
+                total.sum.of.of(&refusal.facts) <= total.most
+                    && self.rules.totals.of_intents.contains_key(&sum),
+            )
+        };
+        is_open() == Some(true)
+    }
+
+    /// Gives back the totals of an intent that is voided, and records the refusal that caused the void.
+    pub(super) fn void_ruling(
+        &mut self,
+        digest: &mut Digest,
+        head: &IntentHead,
+        ruling: &mut Ruling,
+        at: u64,
+    ) {
+        for (facts, counted) in ruling
+            .counted
+            .iter()
+            .filter(|_| !is_planted(Mutant::VoidKeepsTotal))
+        {
+            self.rules.totals.give_back(counted, facts, None);
+        }
+        if let Some((refusal, fingerprint)) = ruling.refusal.take()
+            && (head.reason[1], head.culprit.get()) == (head.objection[1], fingerprint)
+        {
+            let judged = (ruling.caller.as_str(), ruling.version);
+            self.append_refusal(digest, at, judged, Box::new(refusal), ruling.has_new_key);
+        }
+    }
+
+    /// Records the outgoing transfers of an intent that has ended.
+    pub(super) fn record_outgoing(
+        &mut self,
+        digest: &mut Digest,
+        ruling: &Ruling,
+        is_posted: bool,
+        at: u64,
+    ) {
+        for transfer in ruling.outgoing.iter().map(|facts| Box::new(*facts)) {
+            let entry = Entry::new(
+                &ruling.caller,
+                Event::Outgoing {
+                    transfer,
+                    is_posted,
+                },
+            );
+            self.append_record(digest, ruling.version, at, &entry);
+        }
+    }
+}
+
+impl Transacting<'_> {
+    /// Returns whether the caller may ask about a transaction, or end it. A restricted client may do
+    /// so only for its own intents, and for reservations in ledgers in which it may pay.
+    pub(super) fn is_callers(&self, number: u128) -> bool {
+        let (books, acting) = (&*self.books, self.books.rules.acting.as_ref());
+        let Some(acting) = acting.filter(|acting| acting.permit.is_restricted()) else {
+            return true;
+        };
+        match books.transactions.intents.get(number) {
+            Some(intent) => {
+                (intent.ruling.as_ref()).is_none_or(|one| one.caller == acting.caller.as_str())
+            }
+            None => (books.open_pending(reservation_id(number, 0)))
+                .is_none_or(|first| acting.permit.allows(Right::Pay, first.ledger.get())),
+        }
+    }
+
+    /// Runs one request about a transaction. Unless the answer is negative, it waits for the sites
+    /// that the intent's rules demand, or without an intent for the most that any rule does.
+    #[inline]
+    pub(super) fn with_sites(
+        &mut self,
+        number: u128,
+        run: impl FnOnce(&mut Self) -> Answer,
+    ) -> Answer {
+        if self.books.rules.acting.is_none() {
+            return run(self);
+        }
+        let of_intent = |books: &Books| {
+            Some(
+                books
+                    .transactions
+                    .intents
+                    .get(number)?
+                    .ruling
+                    .as_ref()?
+                    .sites,
+            )
+        };
+        let (earlier, before) = (self.books.rules.sites, of_intent(self.books));
+        let answer = run(self);
+        self.books.rules.sites = earlier;
+        let state = State::from_number(answer.state.get());
+        let has_happened = answer.status == CreateTransferStatus::Exists.number();
+        match before.or(of_intent(self.books)) {
+            _ if !(has_happened || matches!(state, Some(State::Reserved | State::Posted))) => {}
+            Some(sites) => self.books.rules.sites = earlier.max(sites),
+            None => self.books.rules.demand_all_sites(),
+        }
+        answer
+    }
+}

@@ -1,0 +1,141 @@
+//! Accepts versions of the rules, and brings each into force when its moment has come.
+//!
+//! - Every replica verifies the signatures itself, when it applies the entry.
+//! - A version comes into force between two commands, so each event is judged by exactly one.
+//! - A later version replaces one that still waits.
+
+use std::sync::Arc;
+
+use rules::limits::MARKS_MAX;
+use rules::policy::Rule;
+use rules::trail::{Entry, Event};
+use rules::version::{Rejection, Version};
+
+use crate::records::mutants::{Mutant, is_planted};
+use crate::records::status::PutRulesStatus;
+use crate::tables::books::Books;
+use crate::tables::digest::Digest;
+use crate::tables::regime::{Edition, Regime};
+
+impl Books {
+    /// Accepts a version at the time `at`, unless it is invalid or does not follow the newest one.
+    pub(crate) fn put_rules(
+        &mut self,
+        digest: &mut Digest,
+        encoded: &[u8],
+        at: u64,
+    ) -> PutRulesStatus {
+        let Some(version) = Version::decode(encoded) else {
+            return PutRulesStatus::Malformed;
+        };
+        let (newest, hash) = (self.rules.newest(), version.hash());
+        if newest.is_some_and(|newest| newest.hash == hash) {
+            return PutRulesStatus::Exists;
+        }
+        let approved_by = match version.follows(newest.map(Edition::policy)) {
+            Ok(names) => names,
+            Err(Rejection::Number(_)) => return PutRulesStatus::NotTheNextVersion,
+            Err(_) if is_planted(Mutant::SignaturesIgnored) => Vec::new(),
+            Err(_) => return PutRulesStatus::TooFewSignatures,
+        };
+        let (policy, mut marks) = (version.policy(), self.rules.marks.clone());
+        policy.add_marks(&mut marks);
+        if marks.len() > MARKS_MAX {
+            return PutRulesStatus::TooManyMarks;
+        }
+        let serials = policy
+            .rules
+            .iter()
+            .map(|rule| self.rules.table_for(rule))
+            .collect();
+        self.rules.waiting = Some(Arc::new(Edition::new(
+            policy.clone(),
+            &marks,
+            hash,
+            serials,
+        )));
+        self.rules.marks = marks;
+        self.rules.drop_unused_tables();
+        let encoded = encoded.to_vec();
+        let entry = self.rules.entry(Event::Version {
+            encoded,
+            approved_by,
+        });
+        self.append_record(digest, policy.version, at, &entry);
+        self.switch_rules(digest, at);
+        PutRulesStatus::Created
+    }
+
+    /// Brings the waiting version into force if its moment is not after `at`. Returns true if it did.
+    #[inline]
+    pub(crate) fn switch_rules(&mut self, digest: &mut Digest, at: u64) -> bool {
+        let Some(from) = self.rules.next_switch().filter(|from| *from <= at) else {
+            return false;
+        };
+        self.rules.in_force = self.rules.waiting.take();
+        self.rules.drop_unused_tables();
+        if let Some(acting) = &self.rules.acting {
+            self.rules.act_for(acting.caller);
+        }
+        let entry = Entry::new("", Event::Switch { from });
+        self.append_record(digest, self.rules.version(), at, &entry);
+        true
+    }
+
+    /// Appends a record to the audit trail.
+    pub(crate) fn append_record(
+        &mut self,
+        digest: &mut Digest,
+        version: u64,
+        at: u64,
+        entry: &Entry,
+    ) {
+        self.rules
+            .trail
+            .append(&mut self.transfers, version, at, entry);
+        digest.recorded(&self.rules.trail.hash);
+    }
+
+    /// Appends a record of what the caller of the current command has caused, if the group has rules.
+    pub(crate) fn record(&mut self, digest: &mut Digest, at: u64, event: impl FnOnce() -> Event) {
+        if self.rules.exists() {
+            self.append_record(digest, self.rules.version(), at, &self.rules.entry(event()));
+        }
+    }
+}
+
+impl Regime {
+    fn entry(&self, event: Event) -> Entry {
+        let acting = self.acting.as_ref();
+        Entry::new(acting.map_or("", |acting| acting.caller.as_str()), event)
+    }
+
+    /// Returns the serial number of the table for a new version's rule, or 0 if it has no total. A
+    /// rule that keeps its name and its way of summing keeps its table.
+    fn table_for(&mut self, rule: &Rule) -> u32 {
+        let Some(total) = rule.total else {
+            return 0;
+        };
+        let kept = self.editions().find_map(|edition| {
+            let is_same = |old: &Rule| {
+                old.name == rule.name && old.total.is_some_and(|old| old.sum == total.sum)
+            };
+            Some(edition.serials[edition.policy().rules.iter().position(is_same)?])
+        });
+        kept.filter(|_| !is_planted(Mutant::VersionResetsTotals))
+            .unwrap_or_else(|| {
+                self.totals.serial_last += 1;
+                self.totals.add_table(self.totals.serial_last, total.sum);
+                self.totals.serial_last
+            })
+    }
+
+    fn drop_unused_tables(&mut self) {
+        let used = Vec::from_iter(
+            self.editions()
+                .flat_map(|edition| &edition.serials)
+                .copied(),
+        );
+        self.totals.keep_tables(|serial| used.contains(&serial));
+    }
+}

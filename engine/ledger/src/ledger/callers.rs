@@ -1,0 +1,97 @@
+//! Decides which requests must name their caller, and which a caller may send at all.
+//!
+//! Once a group has rules, a write that names no caller does nothing. Its leader has admitted it
+//! before it knew of the rules, and tells the client to send it again.
+
+use raft::caller::Caller;
+use raft::state_machine::{Refusal, StateMachine};
+use rules::version::Version;
+
+use crate::instruction::{Read, Request, Write, operation};
+use crate::ledger::Ledger;
+use crate::operations::Operation;
+use crate::records::limits::RULES_LEVEL;
+use crate::tables::regime::Permit;
+
+/// The operations that neither show nor change any ledger's rows on behalf of a client.
+const IMPERSONAL: [u8; 8] = [
+    operation::PULSE,
+    operation::CLOSE_TIME,
+    operation::MARK_MOMENT,
+    operation::RAISE_LIMITS,
+    operation::MARK_PARTNER_PAYMENTS,
+    operation::GET_MARKS,
+    operation::GET_LIMITS,
+    operation::GET_RULES,
+];
+
+/// Returns whether a caller may send a read. The reads that cannot leave out the rows of some ledgers
+/// need the right to read all of them.
+pub(super) fn may_read(permit: &Permit, read: &Read<'_>) -> bool {
+    match read {
+        Read::LookupAccounts(_)
+        | Read::LookupTransfers(_)
+        | Read::GetAccountTransfers(_)
+        | Read::GetAccountBalances(_)
+        | Read::QueryAccounts(_)
+        | Read::QueryTransfers(_)
+        | Read::FindTransfers(_)
+        | Read::GetChangeEvents(_)
+        | Read::GetChanges(_)
+        | Read::GetBalancesAt(_)
+        | Read::GetAccountSums(_)
+        | Read::GetCreditLimits(_)
+        | Read::GetMarks(())
+        | Read::GetLimits(())
+        | Read::GetRules(_) => true,
+        Read::Audit(())
+        | Read::GetOpenTransactions(_)
+        | Read::GetTransactionStates(_)
+        | Read::GetReserved(_)
+        | Read::GetPartnerPayments(())
+        | Read::GetPostedPayments(_)
+        | Read::LookupPayments(_)
+        | Read::LookupPaymentTransfers(_)
+        | Read::FindUsedIds(_)
+        | Read::GetTrail(_)
+        | Read::GetRefusals(_) => permit.shows_all(),
+    }
+}
+
+impl Ledger {
+    /// Tells the ledger the number of its cluster. Until then, its leader admits a version of the rules
+    /// for any cluster. Applying never depends on it, because a backup may be restored under another.
+    pub const fn belong_to(&mut self, cluster: u64) {
+        self.cluster = Some(cluster);
+    }
+
+    pub(super) fn must_name(&self, operation: u8) -> bool {
+        match operation {
+            operation::PUT_RULES | operation::ADOPT_RULES => self.level() >= RULES_LEVEL,
+            _ if !self.books.rules.exists() => false,
+            _ => Operation::find(operation).is_some() && !IMPERSONAL.contains(&operation),
+        }
+    }
+
+    /// Refuses a read that the caller may not send, and a new version that is not for this group.
+    pub(super) fn screen(
+        &self,
+        caller: Option<Caller>,
+        request: &Request<'_>,
+    ) -> Result<(), Refusal> {
+        match request {
+            Request::Read(read) if !may_read(&self.books.rules.permit(caller), read) => {
+                Err(Refusal::UnknownOperation)
+            }
+            // Group 0 orders competing versions, so every other group takes them only from there.
+            Request::Write(Write::PutRules(encoded)) => {
+                let is_ours =
+                    |one: Version| self.cluster.is_none_or(|own| own == one.policy().cluster);
+                let is_valid = self.group == 0 && Version::decode(encoded).is_some_and(is_ours);
+                is_valid.then_some(()).ok_or(Refusal::MalformedBody)
+            }
+            Request::Write(Write::AdoptRules(_)) if self.group == 0 => Err(Refusal::MalformedBody),
+            _ => Ok(()),
+        }
+    }
+}

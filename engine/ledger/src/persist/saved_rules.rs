@@ -1,0 +1,97 @@
+//! The part of a snapshot that holds a group's versions of the rules and the end of its audit trail.
+//!
+//! It is an rkyv archive of [`SavedRules`]. The sums follow in a section of their own, table by table.
+
+use std::sync::Arc;
+
+use rkyv::rancor::Failure;
+use rkyv::{Archive, Deserialize, Serialize};
+use rules::limits::MARKS_MAX;
+use rules::policy::Policy;
+use rules::trail::Hash;
+
+use crate::tables::books::Books;
+use crate::tables::regime::{Edition, Regime};
+use crate::tables::trail::TrailEnd;
+
+/// The maximum size of the archive in bytes, which is enough for two policies.
+pub(crate) const SAVED_RULES_BYTES_MAX: usize = 2 << 20;
+
+#[derive(Archive, Serialize, Deserialize)]
+struct SavedEdition {
+    policy: Vec<u8>,
+    hash: Hash,
+    serials: Vec<u32>,
+}
+
+/// The rules of a group as a snapshot has them.
+#[derive(Archive, Serialize, Deserialize)]
+pub(crate) struct SavedRules {
+    /// The version in force, and the one that waits.
+    editions: [Option<SavedEdition>; 2],
+    marks: Vec<String>,
+    trail: TrailEnd,
+    /// The number of rows without an id that the audit trail has.
+    pub(crate) trail_rows: u64,
+    serial_last: u32,
+    /// The serial number and the number of sums of each table, and the number of pending transfers'
+    /// slots that have totals.
+    pub(crate) sizes: (Vec<(u32, u64)>, u64),
+}
+
+impl SavedRules {
+    /// Returns the archive of a group's rules, which is empty if it has none.
+    pub(crate) fn encode(books: &Books) -> Vec<u8> {
+        let regime = &books.rules;
+        if !regime.exists() {
+            return Vec::new();
+        }
+        let save = |edition: &Arc<Edition>| SavedEdition {
+            policy: edition.policy().encode(),
+            hash: edition.hash,
+            serials: edition.serials.clone(),
+        };
+        let saved = Self {
+            editions: [&regime.in_force, &regime.waiting].map(|edition| edition.as_ref().map(save)),
+            marks: regime.marks.clone(),
+            trail: regime.trail,
+            trail_rows: books.transfers.counts().trail,
+            serial_last: regime.totals.serial_last,
+            sizes: regime.totals.sizes(),
+        };
+        rkyv::to_bytes::<Failure>(&saved)
+            .expect("it is far below 2 GiB")
+            .into_vec()
+    }
+
+    /// Restores the rules from an archive, with empty tables of sums. Returns `None` if it is malformed.
+    pub(crate) fn restore(archive: &[u8], regime: &mut Regime) -> Option<Self> {
+        let saved = rkyv::from_bytes::<Self, Failure>(archive).ok()?;
+        let mut editions = [None, None];
+        for (edition, one) in editions.iter_mut().zip(&saved.editions) {
+            let Some(one) = one else { continue };
+            let (policy, mut marks) = (Policy::decode(&one.policy)?, saved.marks.clone());
+            policy.add_marks(&mut marks);
+            let is_sound = marks == saved.marks
+                && marks.len() <= MARKS_MAX
+                && one.serials.len() == policy.rules.len();
+            is_sound.then_some(())?;
+            for (rule, serial) in policy.rules.iter().zip(&one.serials) {
+                (rule.total.is_some() == (*serial != 0) && *serial <= saved.serial_last)
+                    .then_some(())?;
+                rule.total
+                    .inspect(|total| regime.totals.add_table(*serial, total.sum));
+            }
+            *edition = Some(Arc::new(Edition::new(
+                policy,
+                &marks,
+                one.hash,
+                one.serials.clone(),
+            )));
+        }
+        [regime.in_force, regime.waiting] = editions;
+        (regime.marks, regime.trail) = (saved.marks.clone(), saved.trail);
+        regime.totals.serial_last = saved.serial_last;
+        (regime.exists() && saved.serial_last < u32::MAX / 2).then_some(saved)
+    }
+}

@@ -1,0 +1,127 @@
+//! The wire formats of the requests that read a group's versions of the rules and its audit trail.
+
+use rules::trail::{Hash, Subject};
+use xxhash_rust::xxh3::xxh3_128_with_seed;
+use zerocopy::little_endian::{U32, U64, U128};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use crate::records::transaction::Framed;
+
+/// The size in bytes after which a reply of `get_trail` takes no further record.
+pub(crate) const TRAIL_PAGE_BYTES: usize = 64 << 10;
+
+/// The beginning of the reply to `get_rules`. The record of the requested version follows it.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    FromBytes,
+    IntoBytes,
+    Immutable,
+    KnownLayout,
+    Unaligned,
+)]
+#[repr(C)]
+#[non_exhaustive]
+pub struct RulesState {
+    /// The number of the version that is in force, or 0.
+    pub in_force: U64,
+    /// The number of the newest version, or 0. It waits for its moment unless it is in force.
+    pub newest: U64,
+    /// The hash that the approvers of the newest version have signed.
+    pub newest_hash: Hash,
+}
+
+/// The body of `get_trail`, which returns records from the newest to the oldest.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    FromBytes,
+    IntoBytes,
+    Immutable,
+    KnownLayout,
+    Unaligned,
+)]
+#[repr(C)]
+#[non_exhaustive]
+pub struct TrailFilter {
+    /// The position of the first record to return, or 0 for the group's newest.
+    pub position: U64,
+    /// The maximum number of records.
+    pub limit: U32,
+    reserved: U32,
+}
+
+impl TrailFilter {
+    /// Returns the filter for as many records as fit into a reply, from this position on.
+    #[must_use]
+    pub fn from_position(position: u64) -> Self {
+        Self {
+            position: position.into(),
+            limit: U32::MAX_VALUE,
+            reserved: U32::ZERO,
+        }
+    }
+}
+
+/// Returns the id of the row that leads to the record of a refusal. A refused transfer has used up
+/// its own id. Other events have not, or their ids belong to another table or region.
+pub(crate) fn refusal_key(subject: Subject, id: u128) -> u128 {
+    let seed = match subject {
+        Subject::Transfer | Subject::Resolution => return id,
+        Subject::Outgoing => 1,
+        Subject::Account => 2,
+        _ => 3,
+    };
+    // The ids of a transaction's rows end with four zeros, and no id has all bits set.
+    xxh3_128_with_seed(&id.to_le_bytes(), seed) & !3 | 1
+}
+
+/// One subject for each of the keys that [`refusal_key`] can give an id.
+pub(crate) const KEYED_SUBJECTS: [Subject; 4] = [
+    Subject::Transfer,
+    Subject::Outgoing,
+    Subject::Account,
+    Subject::CreditLimit,
+];
+
+/// The body of `put_rules` and `adopt_rules`, which is the encoding of a version.
+pub(crate) type Signed<'a> = &'a [u8];
+/// The body of `get_rules`: the lowest number of the version to return, or 0 for none.
+pub(crate) type VersionNumber<'a> = &'a U64;
+/// The body of `get_trail`.
+pub(crate) type Trail<'a> = &'a TrailFilter;
+/// The body of `get_refusals`, which is the id of one event.
+pub(crate) type EventId<'a> = &'a U128;
+
+impl<'a> Framed<'a> for Signed<'a> {
+    const ELEMENT_BYTES: usize = 1;
+
+    fn parse(body: &'a [u8]) -> Option<Self> {
+        (!body.is_empty()).then_some(body)
+    }
+}
+
+impl<'a> Framed<'a> for Trail<'a> {
+    const ELEMENT_BYTES: usize = size_of::<TrailFilter>();
+
+    fn parse(body: &'a [u8]) -> Option<Self> {
+        let filter = TrailFilter::ref_from_bytes(body).ok()?;
+        (filter.reserved == 0).then_some(filter)
+    }
+}
+
+impl<'a> Framed<'a> for EventId<'a> {
+    const ELEMENT_BYTES: usize = size_of::<U128>();
+
+    fn parse(body: &'a [u8]) -> Option<Self> {
+        U128::ref_from_bytes(body).ok()
+    }
+}

@@ -1,0 +1,260 @@
+//! The rules of a group: the version in force, the one that waits for its moment, their totals, and
+//! the end of the audit trail.
+
+use std::cell::Cell;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use raft::caller::Caller;
+use raft::residency::Residency;
+use rkyv::{Archive, Deserialize, Serialize};
+use rules::facts::Facts;
+use rules::judge::{Judge, Memo};
+use rules::policy::Policy;
+use rules::rights::Right;
+use rules::trail::{Hash, Refusal};
+
+use crate::memory::id_index::IdHasher;
+use crate::records::mutants::{Mutant, is_planted};
+use crate::records::regime::RulesState;
+use crate::tables::totals::{Counted, Totals};
+use crate::tables::trail::TrailEnd;
+
+/// A version that a group has accepted.
+pub(crate) struct Edition {
+    pub(crate) judge: Judge,
+    pub(crate) hash: Hash,
+    /// The serial number of each rule's table of sums, or 0 for a rule without a total.
+    pub(crate) serials: Vec<u32>,
+    /// The indexes of the rules that have a total.
+    pub(crate) with_totals: Vec<usize>,
+    pub(crate) sites_max: u8,
+}
+
+impl Edition {
+    pub(crate) fn new(policy: Policy, marks: &[String], hash: Hash, serials: Vec<u32>) -> Self {
+        Self {
+            with_totals: (0..serials.len()).filter(|at| serials[*at] != 0).collect(),
+            sites_max: policy.sites_max(),
+            judge: Judge::new(policy, marks),
+            hash,
+            serials,
+        }
+    }
+
+    #[inline]
+    pub(crate) const fn policy(&self) -> &Policy {
+        self.judge.policy()
+    }
+}
+
+/// What one caller may do under the version in force.
+#[derive(Clone, Default)]
+pub(crate) struct Permit {
+    /// It is `None` if the caller may do everything.
+    restricted: Option<(Arc<Edition>, Caller)>,
+    /// The last question that was answered with yes.
+    granted: Cell<Option<(Right, u32)>>,
+}
+
+impl Permit {
+    #[inline]
+    pub(crate) const fn is_restricted(&self) -> bool {
+        self.restricted.is_some()
+    }
+
+    #[inline]
+    pub(crate) fn allows(&self, right: Right, ledger: u32) -> bool {
+        !self.is_restricted()
+            || self.granted.get() == Some((right, ledger))
+            || self.look_up(right, ledger)
+    }
+
+    #[inline]
+    pub(crate) fn shows(&self, ledger: u32) -> bool {
+        self.allows(Right::Read, ledger)
+    }
+
+    /// Returns whether the caller may read every ledger.
+    pub(crate) fn shows_all(&self) -> bool {
+        self.ledgers(Right::Read)
+            .is_none_or(rules::numbers::Numbers::is_all)
+    }
+
+    fn ledgers(&self, right: Right) -> Option<&rules::numbers::Numbers> {
+        let (edition, caller) = self.restricted.as_ref()?;
+        Some(edition.policy().rights_of(caller)?.ledgers(right))
+    }
+
+    #[inline(never)]
+    fn look_up(&self, right: Right, ledger: u32) -> bool {
+        let is_allowed = self.ledgers(right).is_none_or(|all| all.contains(ledger));
+        if is_allowed {
+            self.granted.set(Some((right, ledger)));
+        }
+        is_allowed
+    }
+}
+
+/// The state of the command that is being applied, if its entry names a caller.
+pub(crate) struct Acting {
+    pub(crate) caller: Caller,
+    pub(crate) permit: Permit,
+    pub(crate) memo: Memo,
+    /// The explanation for the event that has just been refused, if a rule or a right was the cause.
+    pub(crate) refusal: Option<Box<Refusal>>,
+    /// The ruling that a rehearsal is making.
+    pub(crate) ruling: Option<Box<Ruling>>,
+}
+
+/// What the rules have made of the events of an intent.
+#[derive(Clone, Debug, Default, Archive, Serialize, Deserialize)]
+pub(crate) struct Ruling {
+    /// The only client that may resolve the intent.
+    pub(crate) caller: String,
+    /// The number of the version that has judged the events, or 0.
+    pub(crate) version: u64,
+    pub(crate) sites: u8,
+    /// The transfers that count in totals while the intent is open, in their order.
+    pub(crate) counted: Vec<(Facts, Counted)>,
+    /// The sums that depend on the intent's outcome, by serial number and customer.
+    pub(crate) sums: Vec<(u32, u128)>,
+    /// The transfers that the chain sends to other regions.
+    pub(crate) outgoing: Vec<Facts>,
+    /// The explanation for the intent's objection, and the fingerprint of the refused event.
+    pub(crate) refusal: Option<(Refusal, u64)>,
+    /// True if the key of that refusal was unused, which only the request to reserve can tell.
+    pub(crate) has_new_key: bool,
+}
+
+/// The rules of one group.
+pub(crate) struct Regime {
+    pub(crate) in_force: Option<Arc<Edition>>,
+    pub(crate) waiting: Option<Arc<Edition>>,
+    /// The name of each bit of an account's marks.
+    pub(crate) marks: Vec<String>,
+    pub(crate) totals: Totals,
+    pub(crate) trail: TrailEnd,
+    /// It is not replicated state, because it is `None` between two commands.
+    pub(crate) acting: Option<Acting>,
+    /// The most sites that the answers since the last `take_sites` must wait for.
+    pub(crate) sites: u8,
+}
+
+impl Regime {
+    pub(crate) fn new(hasher: IdHasher) -> Self {
+        Self {
+            in_force: None,
+            waiting: None,
+            marks: Vec::new(),
+            totals: Totals::new(hasher),
+            trail: TrailEnd::default(),
+            acting: None,
+            sites: 0,
+        }
+    }
+
+    /// Returns whether the group has ever accepted a version.
+    #[inline]
+    pub(crate) const fn exists(&self) -> bool {
+        self.in_force.is_some() || self.waiting.is_some()
+    }
+
+    /// Returns the version in force and the one that waits, as far as there are such.
+    pub(crate) fn editions(&self) -> impl DoubleEndedIterator<Item = &Edition> {
+        self.in_force
+            .iter()
+            .chain(&self.waiting)
+            .map(|edition| &**edition)
+    }
+
+    pub(crate) fn newest(&self) -> Option<&Edition> {
+        self.editions().next_back()
+    }
+
+    /// Returns the number of the version in force, or 0.
+    pub(crate) fn version(&self) -> u64 {
+        self.in_force
+            .as_ref()
+            .map_or(0, |edition| edition.policy().version)
+    }
+
+    /// Returns the moment at which the waiting version comes into force.
+    #[inline]
+    pub(crate) fn next_switch(&self) -> Option<u64> {
+        Some(self.waiting.as_ref()?.policy().from)
+    }
+
+    pub(crate) fn state(&self) -> RulesState {
+        let mut state = RulesState::default();
+        state.in_force.set(self.version());
+        if let Some(newest) = self.newest() {
+            state.newest.set(newest.policy().version);
+            state.newest_hash = newest.hash;
+        }
+        state
+    }
+
+    /// Returns what a caller may do. A request without a caller comes from the ledger's owner.
+    pub(crate) fn permit(&self, caller: Option<Caller>) -> Permit {
+        let restricts = |(edition, caller): &(&Arc<Edition>, Caller)| {
+            edition.policy().rights_of(caller).is_some() && !is_planted(Mutant::RightsIgnored)
+        };
+        let restricted = self.in_force.as_ref().zip(caller).filter(restricts);
+        Permit {
+            restricted: restricted.map(|(edition, caller)| (Arc::clone(edition), caller)),
+            granted: Cell::new(None),
+        }
+    }
+
+    /// Begins a caller's command, or continues it under a version that has just come into force.
+    pub(crate) fn act_for(&mut self, caller: Caller) {
+        self.acting = Some(Acting {
+            caller,
+            permit: self.permit(Some(caller)),
+            memo: Memo::default(),
+            refusal: None,
+            ruling: None,
+        });
+    }
+
+    /// Returns whether the caller of the current command has a right in a ledger.
+    #[inline]
+    pub(crate) fn allows(&self, right: Right, ledger: u32) -> bool {
+        self.acting
+            .as_ref()
+            .is_none_or(|acting| acting.permit.allows(right, ledger))
+    }
+
+    /// Makes the answer wait for as many sites as any rule demands. It confirms an earlier event, and
+    /// nothing says any more which rules that event has matched.
+    pub(crate) fn demand_all_sites(&mut self) {
+        if !is_planted(Mutant::RepeatsSkipSites) {
+            self.sites = self.sites.max(self.sites_max());
+        }
+    }
+}
+
+impl Residency for Regime {
+    fn revision(&self) -> u64 {
+        let state = self.state();
+        state.newest.get().wrapping_add(state.in_force.get())
+    }
+
+    fn permits_node(&self, site: &str, address: Option<IpAddr>, has_keys: bool) -> bool {
+        let mut all = self.editions().map(|edition| &edition.policy().residency);
+        all.all(|one| one.permits_node(site, address) && (has_keys || !one.is_encrypted))
+    }
+
+    fn permits_store(&self, address: &str) -> bool {
+        self.editions()
+            .all(|edition| edition.policy().residency.permits_store(address))
+    }
+
+    fn sites_max(&self) -> u8 {
+        self.editions()
+            .map(|edition| edition.sites_max)
+            .max()
+            .unwrap_or(0)
+    }
+}

@@ -1,0 +1,433 @@
+//! The sums that rules keep for each customer, and what each open pending transfer has added to them.
+//!
+//! - A row has only the sum of the newest period in which its customer was counted. An amount that
+//!   is given back after its period has ended therefore changes nothing.
+//! - Every customer has an account, so no table has more rows than there are accounts.
+//! - A table is known by its serial number, which is never used again.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+
+use rkyv::{Archive, Deserialize, Serialize};
+use rules::calendar::Period;
+use rules::facts::{Facts, Field};
+use rules::limits::{LEDGER_TOTALS_MAX, TOTAL_MAX};
+use rules::policy::Sum;
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
+
+use crate::memory::freezing::{Freeze, Freezing};
+use crate::memory::id_index::{IdHasher, IdIndex};
+use crate::tables::pending::Slot;
+
+/// The size in bytes of a sum or of a [`Counted`] in a snapshot.
+pub(crate) const ELEMENT_BYTES: usize = 32;
+
+/// The number of customers for which an index is divided into partitions.
+const CUSTOMERS_EXPECTED: usize = 1 << 22;
+
+/// One customer's sum. `packed` has the number of the period in its lowest 32 bits.
+#[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout)]
+#[repr(C, align(32))]
+struct Row {
+    key: u128,
+    packed: u128,
+}
+
+impl Freeze for Row {}
+
+/// The totals in which a transfer counts.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    FromBytes,
+    IntoBytes,
+    Immutable,
+    KnownLayout,
+    Archive,
+    Serialize,
+    Deserialize,
+)]
+#[repr(C)]
+pub(crate) struct Counted {
+    /// The time at which it was counted, which determines the periods.
+    pub(crate) at: u64,
+    /// The serial numbers of the tables, followed by zeros.
+    pub(crate) serials: [u32; LEDGER_TOTALS_MAX],
+    padding: u64,
+}
+
+impl Freeze for Counted {}
+
+impl Counted {
+    #[inline]
+    pub(crate) fn new(at: u64, serials: impl Iterator<Item = u32>) -> Self {
+        let mut counted = Self {
+            at,
+            ..Self::default()
+        };
+        (counted.serials.iter_mut().zip(serials)).for_each(|(place, serial)| *place = serial);
+        counted
+    }
+
+    #[inline]
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.serials[0] == 0
+    }
+}
+
+/// The sums of one rule.
+pub(crate) struct SumTable {
+    serial: u32,
+    pub(crate) sum: Sum,
+    rows: Freezing<Row>,
+    index: IdIndex,
+    hasher: IdHasher,
+    /// The period that was needed last, because finding a period takes calendar arithmetic.
+    period: Cell<Period>,
+}
+
+impl SumTable {
+    #[inline]
+    fn period(&self, at: u64) -> u32 {
+        if !self.period.get().contains(at) {
+            self.period.set(self.sum.calendar.period(at));
+        }
+        self.period.get().number
+    }
+
+    #[inline]
+    fn find(&self, key: u128) -> Option<u32> {
+        let is_it = |row| self.rows.get(row as usize).key == key;
+        self.index.find(self.hasher.hash(key), is_it)
+    }
+
+    fn insert(&mut self, row: Row) -> u32 {
+        let place = self.rows.len() as u32;
+        self.rows.push(row);
+        self.index.insert(self.hasher.hash(row.key), place);
+        place
+    }
+
+    /// Returns what a customer has used in the period of `at`.
+    #[inline]
+    pub(crate) fn used(&self, key: u128, at: u64) -> u128 {
+        let packed = self
+            .find(key)
+            .map_or(0, |row| self.rows.get(row as usize).packed);
+        if packed as u32 == self.period(at) {
+            packed >> 32
+        } else {
+            0
+        }
+    }
+
+    /// Returns what a customer has used in the newest period in which it was counted.
+    pub(crate) fn used_last(&self, key: u128) -> u128 {
+        self.find(key)
+            .map_or(0, |row| self.rows.get(row as usize).packed >> 32)
+    }
+
+    /// Runs the first prefetch step for a customer.
+    #[inline(always)]
+    pub(crate) fn prefetch_index(&self, key: u128) {
+        self.index.prefetch(self.hasher.hash(key));
+    }
+
+    /// Runs the second prefetch step for a customer.
+    #[inline(always)]
+    pub(crate) fn prefetch_row(&self, key: u128) {
+        self.index.find(self.hasher.hash(key), |row| {
+            self.rows.prefetch(row as usize);
+            true
+        });
+    }
+}
+
+/// A step that undoes part of a linked chain.
+enum Undo {
+    Sum {
+        table: usize,
+        row: u32,
+        packed: u128,
+    },
+    Pending(Slot, Counted),
+}
+
+/// All totals of a group.
+pub(crate) struct Totals {
+    /// The tables of the version in force and of the one that waits, ordered by serial number.
+    tables: Vec<SumTable>,
+    /// The tables that were dropped during a snapshot, which still needs them.
+    dropped: Vec<SumTable>,
+    /// The serial numbers of the tables that a snapshot has yet to write, the next one last.
+    frozen: Vec<u32>,
+    pub(crate) serial_last: u32,
+    /// The totals of the open pending transfer in each slot, up to the highest slot that had any.
+    pendings: Freezing<Counted>,
+    /// The number of open intents that change each sum, keyed by serial number and customer.
+    pub(crate) of_intents: BTreeMap<(u32, u128), u64>,
+    undo: Vec<Undo>,
+    is_in_chain: bool,
+    hasher: IdHasher,
+}
+
+impl Totals {
+    pub(crate) const fn new(hasher: IdHasher) -> Self {
+        Self {
+            tables: Vec::new(),
+            dropped: Vec::new(),
+            frozen: Vec::new(),
+            serial_last: 0,
+            pendings: Freezing::new(),
+            of_intents: BTreeMap::new(),
+            undo: Vec::new(),
+            is_in_chain: false,
+            hasher,
+        }
+    }
+
+    #[inline]
+    fn place(&self, serial: u32) -> Option<usize> {
+        self.tables
+            .binary_search_by_key(&serial, |table| table.serial)
+            .ok()
+    }
+
+    #[inline]
+    pub(crate) fn table(&self, serial: u32) -> Option<&SumTable> {
+        Some(&self.tables[self.place(serial)?])
+    }
+
+    /// Adds an empty table, unless there is one with this serial number.
+    pub(crate) fn add_table(&mut self, serial: u32, sum: Sum) {
+        if let Err(place) = self
+            .tables
+            .binary_search_by_key(&serial, |table| table.serial)
+        {
+            let table = SumTable {
+                serial,
+                sum,
+                rows: Freezing::new(),
+                index: IdIndex::new(CUSTOMERS_EXPECTED),
+                hasher: self.hasher,
+                period: Cell::default(),
+            };
+            self.tables.insert(place, table);
+        }
+    }
+
+    /// Drops the tables that no version needs any more.
+    pub(crate) fn keep_tables(&mut self, is_needed: impl Fn(u32) -> bool) {
+        let unneeded = self.tables.extract_if(.., |table| !is_needed(table.serial));
+        (self.dropped).extend(unneeded.filter(|table| self.frozen.contains(&table.serial)));
+    }
+
+    /// Changes a customer's sum in the period of `at`, unless a later period has begun. Returns the
+    /// new sum.
+    #[inline]
+    pub(crate) fn change(
+        &mut self,
+        serial: u32,
+        key: u128,
+        at: u64,
+        new: impl Fn(u128) -> u128,
+    ) -> u128 {
+        let Some(place) = self.place(serial) else {
+            return 0;
+        };
+        let table = &mut self.tables[place];
+        let period = table.period(at);
+        let row = table
+            .find(key)
+            .unwrap_or_else(|| table.insert(Row { key, packed: 0 }));
+        let packed = &mut table.rows.get_mut(row as usize).packed;
+        if self.is_in_chain {
+            self.undo.push(Undo::Sum {
+                table: place,
+                row,
+                packed: *packed,
+            });
+        }
+        if *packed as u32 <= period {
+            let used = if *packed as u32 == period {
+                *packed >> 32
+            } else {
+                0
+            };
+            *packed = new(used).min(TOTAL_MAX + 1) << 32 | u128::from(period);
+        }
+        *packed >> 32
+    }
+
+    /// Adds a transfer to its totals. Returns a number that depends on the new sums.
+    #[inline]
+    pub(crate) fn count(&mut self, counted: &Counted, facts: &Facts) -> u128 {
+        let mut mixed = 0;
+        for serial in counted
+            .serials
+            .into_iter()
+            .take_while(|serial| *serial != 0)
+        {
+            let sum = self.table(serial).expect("the version in force has it").sum;
+            let (key, value) = (sum.per.key(&facts.debit), sum.of.of(facts));
+            mixed += self.change(serial, key, counted.at, |used| used.saturating_add(value));
+        }
+        mixed
+    }
+
+    /// Takes a transfer out of its totals, except for the amount that is `posted`. Nothing says how
+    /// much of another field a partial post has used, so such a total keeps the whole value.
+    pub(crate) fn give_back(&mut self, counted: &Counted, facts: &Facts, posted: Option<u128>) {
+        for serial in counted.serials {
+            let Some(sum) = self.table(serial).map(|table| table.sum) else {
+                continue;
+            };
+            let value = match (posted, sum.of) {
+                (None, of) => of.of(facts),
+                (Some(posted), Field::Amount) => facts.amount - posted,
+                (Some(_), _) => continue,
+            };
+            let key = sum.per.key(&facts.debit);
+            self.change(serial, key, counted.at, |used| used.saturating_sub(value));
+        }
+    }
+
+    /// Returns the totals of the pending transfer in a slot, if it has any.
+    #[inline]
+    pub(crate) fn of_pending(&self, slot: Slot) -> Option<Counted> {
+        let counted =
+            (slot.index() < self.pendings.len()).then(|| *self.pendings.get(slot.index()));
+        counted.filter(|counted| !counted.is_empty())
+    }
+
+    /// Sets the totals of the pending transfer in a slot.
+    pub(crate) fn set_pending(&mut self, slot: Slot, counted: Counted) {
+        while self.pendings.len() <= slot.index() {
+            self.pendings.push(Counted::default());
+        }
+        let before = std::mem::replace(self.pendings.get_mut(slot.index()), counted);
+        if self.is_in_chain {
+            self.undo.push(Undo::Pending(slot, before));
+        }
+    }
+
+    #[inline]
+    pub(crate) fn begin_chain(&mut self) {
+        self.is_in_chain = true;
+    }
+
+    /// Returns the sums that the chain has changed so far, by serial number and customer.
+    pub(crate) fn changed_by_chain(&self) -> impl Iterator<Item = (u32, u128)> {
+        self.undo.iter().filter_map(|step| match step {
+            Undo::Sum { table, row, .. } => {
+                let table = &self.tables[*table];
+                Some((table.serial, table.rows.get(*row as usize).key))
+            }
+            Undo::Pending(..) => None,
+        })
+    }
+
+    /// Ends a chain, and undoes its changes if it is broken.
+    #[inline]
+    pub(crate) fn end_chain(&mut self, is_broken: bool) {
+        self.is_in_chain = false;
+        while is_broken && let Some(step) = self.undo.pop() {
+            match step {
+                Undo::Sum { table, row, packed } => {
+                    self.tables[table].rows.get_mut(row as usize).packed = packed;
+                }
+                Undo::Pending(slot, counted) => *self.pendings.get_mut(slot.index()) = counted,
+            }
+        }
+        self.undo.clear();
+    }
+
+    /// Returns the serial number and the number of rows of each table, and the number of slots.
+    pub(crate) fn sizes(&self) -> (Vec<(u32, u64)>, u64) {
+        let tables = self
+            .tables
+            .iter()
+            .map(|table| (table.serial, table.rows.len() as u64));
+        (tables.collect(), self.pendings.len() as u64)
+    }
+
+    /// Begins a copy-on-write snapshot.
+    pub(crate) fn freeze(&mut self) {
+        self.thaw();
+        self.frozen = self.tables.iter().rev().map(|table| table.serial).collect();
+        self.tables.iter_mut().for_each(|table| table.rows.freeze());
+        self.pendings.freeze();
+    }
+
+    /// Ends the snapshot and frees its copies.
+    pub(crate) fn thaw(&mut self) {
+        (self.frozen, self.dropped) = (Vec::new(), Vec::new());
+        self.tables.iter_mut().for_each(|table| table.rows.thaw());
+        self.pendings.thaw();
+    }
+
+    /// Appends up to `count` further sums of the snapshot to `out`. Returns false if none were left.
+    pub(crate) fn take_frozen_sums(&mut self, count: usize, out: &mut Vec<u8>) -> bool {
+        while let Some(serial) = self.frozen.last() {
+            let mut tables = self.tables.iter_mut().chain(&mut self.dropped);
+            let table = tables
+                .find(|table| table.serial == *serial)
+                .expect("a frozen table is kept");
+            let each =
+                |row: &Row| out.extend([row.key, row.packed].map(u128::to_le_bytes).as_flattened());
+            if table.rows.take_frozen(count, each) {
+                return true;
+            }
+            self.frozen.pop();
+        }
+        false
+    }
+
+    /// Acts as [`Self::take_frozen_sums`] for the totals of pending transfers.
+    pub(crate) fn take_frozen_pendings(&mut self, count: usize, out: &mut Vec<u8>) -> bool {
+        self.pendings.take_frozen(count, |counted| {
+            out.extend(counted.at.to_le_bytes());
+            out.extend(counted.serials.map(u32::to_le_bytes).as_flattened());
+            out.extend([0; 8]);
+        })
+    }
+
+    /// Restores a sum of a table. Returns `None` if there is no such table, or it has the customer.
+    pub(crate) fn restore_sum(&mut self, serial: u32, element: &[u8]) -> Option<()> {
+        let place = self.place(serial)?;
+        let table = &mut self.tables[place];
+        let [key, packed] = <[[u8; 16]; 2]>::read_from_bytes(element)
+            .ok()?
+            .map(u128::from_le_bytes);
+        table
+            .find(key)
+            .is_none()
+            .then(|| _ = table.insert(Row { key, packed }))
+    }
+
+    /// Restores the totals of the pending transfer in the next slot.
+    pub(crate) fn restore_pending(&mut self, element: &[u8]) -> Option<()> {
+        let (at, rest) = element.split_first_chunk()?;
+        let serials = rest
+            .as_chunks()
+            .0
+            .iter()
+            .map(|bytes| u32::from_le_bytes(*bytes));
+        self.pendings
+            .push(Counted::new(u64::from_le_bytes(*at), serials));
+        Some(())
+    }
+
+    /// Returns the bytes of memory that the totals use.
+    pub(crate) fn bytes(&self) -> usize {
+        let tables = self.tables.iter().chain(&self.dropped);
+        tables
+            .map(|table| table.rows.bytes() + table.index.bytes())
+            .sum::<usize>()
+            + self.pendings.bytes()
+    }
+}

@@ -1,0 +1,107 @@
+//! What the rules know about a transfer and its accounts.
+
+use rkyv::{Archive, Deserialize, Serialize};
+
+/// A transfer as the rules see it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Facts {
+    /// The transfer's id.
+    pub id: u128,
+    /// The amount, after a balancing flag has reduced it.
+    pub amount: u128,
+    /// The transfer's own `user_data_128`.
+    pub user_data_128: u128,
+    /// The transfer's own `user_data_64`.
+    pub user_data_64: u64,
+    /// The transfer's own `user_data_32`.
+    pub user_data_32: u32,
+    /// The transfer's ledger.
+    pub ledger: u32,
+    /// The transfer's code.
+    pub code: u16,
+    /// True if the transfer is pending, so that another one must post it.
+    pub is_pending: bool,
+    /// The debit account. For an outgoing transfer it is the *payer*, which is the account that the
+    /// chain's first transfer in this region debits.
+    pub debit: Party,
+    /// The credit account. For an outgoing transfer only its id is known.
+    pub credit: Party,
+    /// The id of the account that an outgoing transfer debits abroad, or `None` for a transfer of
+    /// this region.
+    pub foreign_debit: Option<u128>,
+}
+
+/// An account as the rules see it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Party {
+    /// The account's id.
+    pub id: u128,
+    /// The customer who owns the account, which is its `user_data_128`.
+    pub owner: u128,
+    /// The account's ledger.
+    pub ledger: u32,
+    /// The account's code.
+    pub code: u16,
+    /// The account's marks. Bit `n` is the `n`-th mark that the region's versions have named.
+    pub marks: u32,
+}
+
+impl Party {
+    /// Describes an account.
+    #[inline]
+    #[must_use]
+    pub const fn new(id: u128, owner: u128, ledger: u32, code: u16, marks: u32) -> Self {
+        Self {
+            id,
+            owner,
+            ledger,
+            code,
+            marks,
+        }
+    }
+}
+
+/// A field of a transfer that a rule can sum, or demand to be filled or empty.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Field {
+    /// The field `amount`.
+    #[default]
+    Amount,
+    /// The field `user_data_128`.
+    UserData128,
+    /// The field `user_data_64`.
+    UserData64,
+    /// The field `user_data_32`.
+    UserData32,
+}
+
+impl Field {
+    /// All fields with their names.
+    pub const ALL: [(&str, Self); 4] = [
+        ("amount", Self::Amount),
+        ("user_data_128", Self::UserData128),
+        ("user_data_64", Self::UserData64),
+        ("user_data_32", Self::UserData32),
+    ];
+
+    /// Returns the field's name.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        Self::ALL[self as usize].0
+    }
+
+    /// Returns the field's value in a transfer.
+    #[inline]
+    #[must_use]
+    pub fn of(self, facts: &Facts) -> u128 {
+        match self {
+            Self::Amount => facts.amount,
+            Self::UserData128 => facts.user_data_128,
+            Self::UserData64 => facts.user_data_64.into(),
+            Self::UserData32 => facts.user_data_32.into(),
+        }
+    }
+}

@@ -1,0 +1,271 @@
+//! Decides whether a policy allows a transfer.
+//!
+//! - All matching rules apply, and the first in the file that refuses is reported.
+//! - The judge keeps no sums. Its caller says what a customer has used, and counts what has passed.
+
+#![expect(missing_docs, reason = "rkyv derives types whose named fields have none")]
+
+use std::sync::OnceLock;
+
+use raft::caller::Caller;
+use rkyv::{Archive, Deserialize, Serialize};
+
+use crate::facts::{Facts, Field};
+use crate::limits::LEDGER_TOTALS_MAX;
+use crate::masks::{Masks, Met};
+use crate::numbers::{Numbers, intervals};
+use crate::policy::{Conditions, Policy, Rule};
+use crate::rights::Right;
+
+/// The marks that a rule's `when` and `unless` name, for the debit and for the credit account.
+pub(crate) type MarkBits = [[u32; 2]; 2];
+
+/// The reason why an event was refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Cause {
+    /// The rule refuses every transfer that it matches.
+    Refused,
+    /// The transfer would exceed the rule's total.
+    Total {
+        /// What the customer had used in the period.
+        used: u128,
+    },
+    /// The rule demands this field, which was zero.
+    NotFilled(Field),
+    /// The rule forbids this field, which was not zero.
+    NotEmpty(Field),
+    /// The rule demands a pending transfer.
+    NotPending,
+    /// The rule does not let this client post the pending transfer.
+    NotReleaser,
+    /// The client lacks a right in a ledger.
+    NoRight(Right, u32),
+}
+
+/// A rule's refusal of a transfer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Objection {
+    /// The index of the rule in the policy.
+    pub rule: usize,
+    /// The demand that the transfer has failed.
+    pub cause: Cause,
+}
+
+/// What the rules demand of a transfer that they allow.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Allowed {
+    /// The number of sites that must have the transfer before it is answered.
+    pub sites: u8,
+    totals: [u16; LEDGER_TOTALS_MAX],
+    count: u8,
+}
+
+impl Allowed {
+    /// Returns the indexes of the rules in whose totals the transfer counts.
+    #[inline]
+    pub fn totals(&self) -> impl Iterator<Item = usize> + use<> {
+        self.totals
+            .into_iter()
+            .take(self.count.into())
+            .map(usize::from)
+    }
+}
+
+/// What a judge remembers from one transfer of a caller to the next. It belongs to one judge and
+/// one caller.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Memo(Option<(u32, usize, Met)>);
+
+/// A policy that is prepared for judging.
+pub struct Judge {
+    policy: Policy,
+    marks: Vec<MarkBits>,
+    /// The first ledger of each interval of ledgers that have the same rules.
+    starts: Vec<u32>,
+    /// The masks of each interval, which are built when it is first needed.
+    masks: Vec<OnceLock<Box<Masks>>>,
+}
+
+impl Conditions {
+    pub(crate) fn admits(&self, caller: &Caller) -> bool {
+        self.clients.is_empty() || names(&self.clients, caller)
+    }
+
+    /// Returns whether a transfer meets all conditions other than those on its client.
+    fn are_met(&self, [debit_marks, credit_marks]: [u32; 2], facts: &Facts) -> bool {
+        let has =
+            |set: &Option<Numbers>, number| set.as_ref().is_none_or(|set| set.contains(number));
+        has(&self.ledgers, facts.ledger)
+            && has(&self.payer_ledgers, facts.debit.ledger)
+            && has(&self.codes, facts.code.into())
+            && has(&self.debit_codes, facts.debit.code.into())
+            && has(&self.credit_codes, facts.credit.code.into())
+            && (debit_marks == 0 || debit_marks & facts.debit.marks != 0)
+            && (credit_marks == 0 || credit_marks & facts.credit.marks != 0)
+            && self
+                .amount_above
+                .is_none_or(|threshold| facts.amount > threshold)
+    }
+}
+
+fn names(clients: &[String], caller: &Caller) -> bool {
+    clients.iter().any(|client| client == caller.as_str())
+}
+
+impl Judge {
+    /// Prepares a policy that has passed [`Policy::check`]. `marks` are the names of the bits in
+    /// [`crate::facts::Party::marks`].
+    ///
+    /// # Panics
+    /// Panics if the policy names a mark that is not among the first 32 of `marks`.
+    #[must_use]
+    pub fn new(policy: Policy, marks: &[String]) -> Self {
+        let bit = |name: &String| {
+            let place = marks.iter().take(32).position(|known| known == name);
+            1 << place.expect("the caller has added the policy's marks")
+        };
+        let bits = |names: &[String]| names.iter().map(bit).fold(0, |all, one| all | one);
+        let of = |all: &Conditions| [bits(&all.debit_marks), bits(&all.credit_marks)];
+        let of_rule = |rule: &Rule| [of(&rule.when), rule.unless.as_ref().map_or([0; 2], of)];
+        let conditions = policy.rules.iter().flat_map(Rule::conditions);
+        let starts = intervals(conditions.filter_map(|all| all.ledgers.as_ref()));
+        Self {
+            marks: policy.rules.iter().map(of_rule).collect(),
+            masks: starts.iter().map(|_| OnceLock::new()).collect(),
+            starts,
+            policy,
+        }
+    }
+
+    /// Returns the policy.
+    #[inline]
+    #[must_use]
+    pub const fn policy(&self) -> &Policy {
+        &self.policy
+    }
+
+    /// Returns whether the rule with this index matches a transfer. Without a caller, it returns
+    /// whether the rule matches for at least one caller.
+    #[must_use]
+    pub fn matches(&self, rule: usize, caller: Option<&Caller>, facts: &Facts) -> bool {
+        let ([when, unless], rule) = (self.marks[rule], &self.policy.rules[rule]);
+        let is_excepted = |all: &Conditions| {
+            all.are_met(unless, facts)
+                && caller.map_or(all.clients.is_empty(), |one| all.admits(one))
+        };
+        rule.is_outgoing == facts.foreign_debit.is_some()
+            && rule.when.are_met(when, facts)
+            && caller.is_none_or(|one| rule.when.admits(one))
+            && !rule.unless.as_ref().is_some_and(is_excepted)
+    }
+
+    /// Returns the indexes of the rules that nodes evaluate and that match a transfer of this region.
+    #[inline(always)]
+    fn matching(
+        &self,
+        memo: &mut Memo,
+        caller: &Caller,
+        facts: &Facts,
+    ) -> impl Iterator<Item = usize> {
+        let (_, interval, of_caller) = match memo.0 {
+            Some(known) if known.0 == facts.ledger => known,
+            _ => *memo.0.insert(self.prepare(caller, facts.ledger)),
+        };
+        let masks = self.masks[interval].get().expect("they were prepared");
+        masks.matching(of_caller, facts)
+    }
+
+    #[inline(never)]
+    fn prepare(&self, caller: &Caller, ledger: u32) -> (u32, usize, Met) {
+        let interval = self.starts.partition_point(|start| *start <= ledger) - 1;
+        let rules = &self.policy.rules;
+        let masks =
+            self.masks[interval].get_or_init(|| Box::new(Masks::new(rules, &self.marks, ledger)));
+        (ledger, interval, masks.of_caller(rules, caller))
+    }
+
+    /// Judges a single-phase, pending or outgoing transfer. `used` returns what the customer has used
+    /// of the total of the rule with this index.
+    ///
+    /// # Errors
+    /// Returns the objection of the first rule that refuses the transfer.
+    #[inline(always)]
+    pub fn transfer(
+        &self,
+        memo: &mut Memo,
+        caller: &Caller,
+        facts: &Facts,
+        used: impl FnMut(usize) -> u128,
+    ) -> Result<Allowed, Objection> {
+        if facts.foreign_debit.is_none() {
+            return self.apply(self.matching(memo, caller, facts), facts, used);
+        }
+        let all = 0..self.policy.rules.len();
+        self.apply(
+            all.filter(|rule| self.matches(*rule, Some(caller), facts)),
+            facts,
+            used,
+        )
+    }
+
+    #[inline(always)]
+    fn apply(
+        &self,
+        matching: impl Iterator<Item = usize>,
+        facts: &Facts,
+        mut used: impl FnMut(usize) -> u128,
+    ) -> Result<Allowed, Objection> {
+        let mut allowed = Allowed::default();
+        for at in matching {
+            let rule = &self.policy.rules[at];
+            let refuse = |cause| Err(Objection { rule: at, cause });
+            if rule.refuses {
+                return refuse(Cause::Refused);
+            }
+            if let Some(field) = rule.filled.iter().find(|field| field.of(facts) == 0) {
+                return refuse(Cause::NotFilled(*field));
+            }
+            if let Some(field) = rule.empty.iter().find(|field| field.of(facts) != 0) {
+                return refuse(Cause::NotEmpty(*field));
+            }
+            if !rule.released_by.is_empty() && !facts.is_pending {
+                return refuse(Cause::NotPending);
+            }
+            if let Some(total) = &rule.total {
+                let used = used(at);
+                if used.saturating_add(total.sum.of.of(facts)) > total.most {
+                    return refuse(Cause::Total { used });
+                }
+                allowed.totals[usize::from(allowed.count)] = at as u16;
+                allowed.count += 1;
+            }
+            allowed.sites = allowed.sites.max(rule.sites);
+        }
+        Ok(allowed)
+    }
+
+    /// Judges the post of a pending transfer, which `facts` describe with its accounts as they are
+    /// now. Returns the number of sites that must have the post before it is answered.
+    ///
+    /// # Errors
+    /// Returns the objection of the first rule that refuses the transfer, or that names other clients
+    /// under `released_by`.
+    pub fn post(&self, memo: &mut Memo, caller: &Caller, facts: &Facts) -> Result<u8, Objection> {
+        let mut sites = 0;
+        for at in self.matching(memo, caller, facts) {
+            let rule = &self.policy.rules[at];
+            let refuse = |cause| Err(Objection { rule: at, cause });
+            if rule.refuses {
+                return refuse(Cause::Refused);
+            }
+            if !rule.released_by.is_empty() && !names(&rule.released_by, caller) {
+                return refuse(Cause::NotReleaser);
+            }
+            sites = sites.max(rule.sites);
+        }
+        Ok(sites)
+    }
+}

@@ -1,0 +1,26 @@
+//! The limits of a file of rules.
+
+/// The maximum size of a file in bytes.
+pub const TEXT_BYTES_MAX: usize = 256 << 10;
+/// The maximum size of a compiled policy in bytes. Together with the file, it fits into one request.
+pub const POLICY_BYTES_MAX: usize = 640 << 10;
+
+/// The maximum number of rules in a file.
+pub const RULES_MAX: usize = 512;
+/// The maximum number of rules that name one ledger, which is the width of a bit mask.
+pub const LEDGER_RULES_MAX: usize = u64::BITS as usize;
+/// The maximum number of rules with a total that name one ledger.
+pub const LEDGER_TOTALS_MAX: usize = 4;
+/// The maximum number of marks that all versions of a region's file name together.
+pub const MARKS_MAX: usize = u32::BITS as usize;
+/// The maximum length in bytes of the name of a rule, a mark, an approver, a client or a site.
+pub const NAME_BYTES_MAX: usize = 64;
+/// The highest limit of a total. A row of the table of totals has 96 bits for its sum.
+pub const TOTAL_MAX: u128 = (1 << 96) - 2;
+
+/// The number of approvers who must sign a version.
+pub const SIGNATURES_NEEDED: usize = 2;
+/// The minimum number of approvers. It allows for one lost key, which nothing can replace.
+pub const APPROVERS_MIN: usize = SIGNATURES_NEEDED + 1;
+/// The maximum number of approvers, and of signatures under a version.
+pub const APPROVERS_MAX: usize = 32;

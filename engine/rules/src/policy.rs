@@ -1,0 +1,279 @@
+//! The compiled form of a file of rules.
+//!
+//! The encoding is one byte with the number of the format, followed by an rkyv archive of
+//! [`Policy`]. A change to any type in it needs a new number, and a reader for the old one.
+
+use rkyv::rancor::Failure;
+use rkyv::{Archive, Deserialize, Serialize};
+
+use crate::calendar::Calendar;
+use crate::facts::{Field, Party};
+use crate::numbers::Numbers;
+use crate::residency::Residency;
+use crate::rights::Rights;
+
+const FORMAT: u8 = 1;
+
+/// The content of one version of a region's file.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Policy {
+    /// The number of the cluster that the file is for.
+    pub cluster: u64,
+    /// The number of the version. Each version has the number after that of the one before.
+    pub version: u64,
+    /// The moment from which the version is valid, in nanoseconds since the Unix epoch.
+    pub from: u64,
+    /// The people of whom two must sign the next version, and this one if it is the first.
+    pub approvers: Vec<Approver>,
+    /// Where the region's data may be.
+    pub residency: Residency,
+    /// The rights of the clients, sorted by name. `None` lets every client do everything.
+    pub clients: Option<Vec<Rights>>,
+    /// The rules, in the order of the file.
+    pub rules: Vec<Rule>,
+}
+
+/// A person who may approve a version.
+#[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Approver {
+    /// The name under which the audit trail records the approver.
+    pub name: String,
+    /// The public Ed25519 key.
+    pub key: [u8; 32],
+}
+
+impl Approver {
+    /// Describes an approver.
+    #[must_use]
+    pub fn new(name: &str, key: [u8; 32]) -> Self {
+        let name = name.to_owned();
+        Self { name, key }
+    }
+}
+
+/// A rule: the transfers that it matches, and what it demands of them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Rule {
+    /// The name, which is unique in the file.
+    pub name: String,
+    /// True if the rule matches only transfers that a chain sends to other regions. Otherwise it
+    /// matches only transfers of this region.
+    pub is_outgoing: bool,
+    /// The conditions that a transfer must all meet.
+    pub when: Conditions,
+    /// The exception. A transfer that meets all of these conditions does not match.
+    pub unless: Option<Conditions>,
+    /// True if every matching transfer is refused.
+    pub refuses: bool,
+    /// The limit on the sum of the matching transfers.
+    pub total: Option<Total>,
+    /// The fields that must not be zero.
+    pub filled: Vec<Field>,
+    /// The fields that must be zero.
+    pub empty: Vec<Field>,
+    /// If there are any, the transfer must be pending, and only these clients may post it.
+    pub released_by: Vec<String>,
+    /// What `quorate rules report` lists. Nodes ignore it.
+    pub report: Option<Report>,
+    /// The number of sites that must have the transfer before it is answered, or 0.
+    pub sites: u8,
+    /// The status that a client gets if the rule refuses its transfer.
+    pub answer: Answer,
+}
+
+/// Conditions on a transfer. One that is `None` or empty is always met.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Conditions {
+    /// The transfer is in one of these ledgers.
+    pub ledgers: Option<Numbers>,
+    /// The payer of an outgoing transfer is in one of these ledgers.
+    pub payer_ledgers: Option<Numbers>,
+    /// The transfer has one of these codes.
+    pub codes: Option<Numbers>,
+    /// The debit account has one of these codes.
+    pub debit_codes: Option<Numbers>,
+    /// The credit account has one of these codes.
+    pub credit_codes: Option<Numbers>,
+    /// The debit account has at least one of these marks.
+    pub debit_marks: Vec<String>,
+    /// The credit account has at least one of these marks.
+    pub credit_marks: Vec<String>,
+    /// The amount is greater than this.
+    pub amount_above: Option<u128>,
+    /// The transfer comes from one of these callers, such as `client/cards` or `region/de`.
+    pub clients: Vec<String>,
+}
+
+/// A bound on what one customer's transfers add up to in one period.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Total {
+    /// The way in which the transfers are summed.
+    pub sum: Sum,
+    /// The highest sum that is within the bound.
+    pub most: u128,
+}
+
+impl Total {
+    /// Describes a total.
+    #[must_use]
+    pub const fn new(of: Field, per: Per, calendar: Calendar, most: u128) -> Self {
+        let sum = Sum { of, per, calendar };
+        Self { sum, most }
+    }
+}
+
+/// A way to sum transfers. A total keeps its sums in a new version if its rule keeps this and its name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Sum {
+    /// The field that is summed.
+    pub of: Field,
+    /// Whose transfers are summed together.
+    pub per: Per,
+    /// The periods, each of which begins with a sum of zero.
+    pub calendar: Calendar,
+}
+
+/// The customer for whom a transfer counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Per {
+    /// Each debit account has its own sum.
+    Account,
+    /// All debit accounts with the same `user_data_128` share a sum.
+    Owner,
+}
+
+impl Per {
+    /// Returns the number under which the sum of this debit account is kept.
+    #[inline]
+    #[must_use]
+    pub const fn key(self, debit: &Party) -> u128 {
+        match self {
+            Self::Account => debit.id,
+            Self::Owner => debit.owner,
+        }
+    }
+}
+
+/// The duty to report matching transfers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Report {
+    /// Every transfer is listed.
+    Each,
+    /// Every sum that exceeds the total is listed.
+    Above(Total),
+}
+
+/// A status for a refused transfer. Each is one that TigerBeetle's clients know, and that uses up
+/// the transfer's id.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Answer {
+    /// The status `exceeds_credits`.
+    #[default]
+    ExceedsCredits,
+    /// The status `exceeds_debits`.
+    ExceedsDebits,
+    /// The status `debit_account_not_found`.
+    DebitAccountNotFound,
+    /// The status `credit_account_not_found`.
+    CreditAccountNotFound,
+    /// The status `debit_account_already_closed`.
+    DebitAccountAlreadyClosed,
+    /// The status `credit_account_already_closed`.
+    CreditAccountAlreadyClosed,
+}
+
+impl Answer {
+    /// All answers with the names of their statuses.
+    pub const ALL: [(&str, Self); 6] = [
+        ("exceeds_credits", Self::ExceedsCredits),
+        ("exceeds_debits", Self::ExceedsDebits),
+        ("debit_account_not_found", Self::DebitAccountNotFound),
+        ("credit_account_not_found", Self::CreditAccountNotFound),
+        (
+            "debit_account_already_closed",
+            Self::DebitAccountAlreadyClosed,
+        ),
+        (
+            "credit_account_already_closed",
+            Self::CreditAccountAlreadyClosed,
+        ),
+    ];
+
+    /// Returns the name of the status.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        Self::ALL[self as usize].0
+    }
+
+    /// Returns the number of the status in TigerBeetle's protocol.
+    #[must_use]
+    pub const fn number(self) -> u32 {
+        match self {
+            Self::ExceedsCredits => 54,
+            Self::ExceedsDebits => 55,
+            Self::DebitAccountNotFound => 21,
+            Self::CreditAccountNotFound => 22,
+            Self::DebitAccountAlreadyClosed => 65,
+            Self::CreditAccountAlreadyClosed => 66,
+        }
+    }
+}
+
+impl Rule {
+    /// Returns the conditions and, if there is one, the exception.
+    pub fn conditions(&self) -> impl Iterator<Item = &Conditions> {
+        [&self.when].into_iter().chain(&self.unless)
+    }
+
+    /// Returns whether the rule can refuse a transfer.
+    #[must_use]
+    pub fn can_refuse(&self) -> bool {
+        let has_fields = !(self.filled.is_empty() && self.empty.is_empty());
+        self.refuses || self.total.is_some() || has_fields || !self.released_by.is_empty()
+    }
+}
+
+impl Policy {
+    /// Returns the policy's encoding.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let archive = rkyv::to_bytes::<Failure>(self).expect("a policy is far below 2 GiB");
+        [&[FORMAT], archive.as_slice()].concat()
+    }
+
+    /// Decodes a policy. Returns `None` unless it is one that passes [`Self::check`].
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let policy = rkyv::from_bytes::<Self, Failure>(bytes.strip_prefix(&[FORMAT])?).ok()?;
+        policy.check().is_ok().then_some(policy)
+    }
+
+    /// Appends the marks that the rules name to those of earlier versions, unless they are among them.
+    pub fn add_marks(&self, marks: &mut Vec<String>) {
+        let conditions = self.rules.iter().flat_map(Rule::conditions);
+        for name in conditions.flat_map(|all| all.debit_marks.iter().chain(&all.credit_marks)) {
+            if !marks.contains(name) {
+                marks.push(name.clone());
+            }
+            // The list is refused at this length, and searching a longer one would be slow.
+            if marks.len() > crate::limits::MARKS_MAX {
+                return;
+            }
+        }
+    }
+
+    /// Returns the highest number of sites that a rule demands.
+    #[must_use]
+    pub fn sites_max(&self) -> u8 {
+        self.rules.iter().map(|rule| rule.sites).max().unwrap_or(0)
+    }
+}

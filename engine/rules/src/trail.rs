@@ -1,0 +1,249 @@
+//! The audit trail of a group, which is a chain of records in which each has the hash of the one
+//! before it.
+//!
+//! A record is a [`Head`], one byte with the number of the format, and an rkyv archive of its
+//! [`Entry`]. Its hash is the BLAKE3 hash of all these bytes. Whoever keeps the hash of one record
+//! can therefore tell whether any earlier record has been altered or removed.
+
+#![expect(missing_docs, reason = "rkyv derives types whose named fields have none")]
+
+use rkyv::rancor::Failure;
+use rkyv::{Archive, Deserialize, Serialize};
+use zerocopy::little_endian::{U32, U64};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use crate::facts::Facts;
+use crate::judge::Cause;
+
+const FORMAT: u8 = 1;
+
+/// The hash of a record. A group's first record has zeros in place of its predecessor's.
+pub type Hash = [u8; 32];
+
+/// The first 76 bytes of a record.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    FromBytes,
+    IntoBytes,
+    Immutable,
+    KnownLayout,
+    Unaligned,
+)]
+#[repr(C)]
+#[non_exhaustive]
+pub struct Head {
+    /// The size of the record in bytes, including this head.
+    pub bytes: U32,
+    /// The record's position in its group's history, which is never 0.
+    pub position: U64,
+    /// The position of the previous record, or 0.
+    pub previous: U64,
+    /// The position of the newest earlier record that has a version, or 0.
+    pub previous_version: U64,
+    /// The time of the record, in nanoseconds since the Unix epoch.
+    pub time: U64,
+    /// The number of the version that judged the event, or that the record is about.
+    pub version: U64,
+    /// The hash of the previous record.
+    pub previous_hash: Hash,
+}
+
+/// What a record says.
+#[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Entry {
+    /// The caller that caused the event. It is empty for a switch, which only time causes.
+    pub caller: String,
+    /// What has happened.
+    pub event: Event,
+}
+
+/// Something that the audit trail records.
+#[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Event {
+    /// The group has accepted a version.
+    Version {
+        /// The version's encoding; see [`crate::version`].
+        encoded: Vec<u8>,
+        /// The names of the approvers whose signatures were valid.
+        approved_by: Vec<String>,
+    },
+    /// The version has come into force in the group.
+    Switch {
+        /// The moment from which the file says that it is valid.
+        from: u64,
+    },
+    /// An account has been changed.
+    Change(Box<Change>),
+    /// An event has been refused.
+    Refusal(Box<Refusal>),
+    /// A chain that had a transfer for another region has ended.
+    Outgoing {
+        /// The transfer, with its payer.
+        transfer: Box<Facts>,
+        /// True if the chain was posted, and false if it was voided.
+        is_posted: bool,
+    },
+}
+
+/// A change of an account that moves no money.
+#[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Change {
+    /// What was changed.
+    pub subject: Subject,
+    /// The id that the client gave the change.
+    pub id: u128,
+    /// The id of the account.
+    pub account: u128,
+    /// The account's ledger.
+    pub ledger: u32,
+    /// The name of the mark, or of the rule in whose total the value counts.
+    pub name: String,
+    /// The new credit limit, the value that was counted, or the number of a mark's case.
+    pub value: u128,
+}
+
+impl Change {
+    /// Describes a change.
+    #[must_use]
+    pub fn new(
+        subject: Subject,
+        id: u128,
+        (account, ledger): (u128, u32),
+        name: &str,
+        value: u128,
+    ) -> Self {
+        let name = name.to_owned();
+        Self {
+            subject,
+            id,
+            account,
+            ledger,
+            name,
+            value,
+        }
+    }
+}
+
+/// The kind of event that a client has sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Subject {
+    /// A single-phase or pending transfer of this region.
+    Transfer,
+    /// The post or the void of a pending transfer.
+    Resolution,
+    /// A transfer that a chain would send to another region.
+    Outgoing,
+    /// A new account.
+    Account,
+    /// A change of a credit limit.
+    CreditLimit,
+    /// The setting of a mark.
+    Mark,
+    /// The removal of a mark.
+    Unmark,
+    /// An addition to a total.
+    Count,
+}
+
+/// The explanation of a refusal.
+#[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Refusal {
+    /// The kind of the refused event.
+    pub subject: Subject,
+    /// The event. A resolution has its own id and the other values of its pending transfer.
+    pub facts: Facts,
+    /// The index of the rule in its version, or `None` if a right was missing.
+    pub rule: Option<u16>,
+    /// The reason for the refusal.
+    pub cause: Cause,
+    /// The number of the status that the client got.
+    pub status: u32,
+}
+
+impl Refusal {
+    /// Describes a refusal.
+    #[must_use]
+    pub fn new(
+        subject: Subject,
+        facts: &Facts,
+        rule: Option<usize>,
+        cause: Cause,
+        status: u32,
+    ) -> Self {
+        let (facts, rule) = (*facts, rule.map(|rule| rule as u16));
+        Self {
+            subject,
+            facts,
+            rule,
+            cause,
+            status,
+        }
+    }
+}
+
+impl Entry {
+    /// Describes an event of a caller.
+    #[must_use]
+    pub fn new(caller: &str, event: Event) -> Self {
+        let caller = caller.to_owned();
+        Self { caller, event }
+    }
+
+    /// Returns the bytes of the record with this head, whose size it fills in.
+    #[must_use]
+    pub fn encode(&self, mut head: Head) -> Vec<u8> {
+        let archive = rkyv::to_bytes::<Failure>(self).expect("a record is far below 2 GiB");
+        head.bytes
+            .set((size_of::<Head>() + 1 + archive.len()) as u32);
+        [head.as_bytes(), &[FORMAT], &archive].concat()
+    }
+}
+
+/// A view of the bytes of one record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Record<'a> {
+    /// The record's head.
+    pub head: &'a Head,
+    /// All bytes of the record, including its head.
+    pub bytes: &'a [u8],
+}
+
+impl<'a> Record<'a> {
+    /// Takes the first record off the front of a reply. Returns `None` if no whole record is left.
+    pub fn take(records: &mut &'a [u8]) -> Option<Self> {
+        let (head, _) = Head::ref_from_prefix(records).ok()?;
+        let size = (head.bytes.get() as usize).max(size_of::<Head>());
+        let bytes = records.split_off(..size)?;
+        Some(Self { head, bytes })
+    }
+
+    /// Returns the record's hash.
+    #[must_use]
+    pub fn hash(&self) -> Hash {
+        hash(self.bytes)
+    }
+
+    /// Decodes what the record says. Returns `None` if it is malformed.
+    #[must_use]
+    pub fn entry(&self) -> Option<Entry> {
+        let archive = self.bytes[size_of::<Head>()..].strip_prefix(&[FORMAT])?;
+        rkyv::from_bytes::<Entry, Failure>(archive).ok()
+    }
+}
+
+/// Returns the hash of a record's bytes.
+#[must_use]
+pub fn hash(record: &[u8]) -> Hash {
+    blake3::hash(record).into()
+}

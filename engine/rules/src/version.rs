@@ -1,0 +1,193 @@
+//! A version of a region's file with its signatures, and the rule by which it succeeds another.
+//!
+//! ```text
+//! bytes  field
+//!     4  the length of the text, little-endian
+//!     4  the length of the policy
+//!     n  the text of the file, in UTF-8
+//!     n  the policy that was compiled from it
+//!    96  for each signature: the public Ed25519 key, and the signature of the version's hash
+//! ```
+//!
+//! The hash covers everything before the signatures. The policy has the numbers of the cluster and
+//! of the version, so a signature is valid for no other.
+
+use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
+use zerocopy::little_endian::U32;
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use crate::limits::{APPROVERS_MAX, POLICY_BYTES_MAX, SIGNATURES_NEEDED, TEXT_BYTES_MAX};
+use crate::policy::{Approver, Policy};
+
+/// The context of BLAKE3's key derivation, which keeps a signature from meaning anything else.
+const CONTEXT: &str = "quorate 2026-12 version of a file of rules";
+
+/// One approver's signature.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
+)]
+#[repr(C)]
+#[non_exhaustive]
+pub struct Signature {
+    /// The approver's public key.
+    pub key: [u8; 32],
+    bytes: [u8; 64],
+}
+
+/// An approver's private key.
+#[derive(Debug)]
+pub struct SigningKey(Ed25519KeyPair);
+
+impl SigningKey {
+    /// Returns the key with this seed, which is the secret of RFC 8032.
+    #[must_use]
+    pub fn from_seed(seed: &[u8; 32]) -> Self {
+        Self(Ed25519KeyPair::from_seed_unchecked(seed).expect("any 32 bytes are a seed"))
+    }
+
+    /// Reads a key in the PKCS #8 encoding. Returns `None` if it is no Ed25519 key.
+    #[must_use]
+    pub fn from_pkcs8(der: &[u8]) -> Option<Self> {
+        Ed25519KeyPair::from_pkcs8_maybe_unchecked(der)
+            .ok()
+            .map(Self)
+    }
+
+    /// Returns the public key.
+    #[must_use]
+    pub fn public(&self) -> [u8; 32] {
+        (self.0.public_key().as_ref().try_into()).expect("an Ed25519 key has 32 bytes")
+    }
+}
+
+/// A file, its compiled policy and the signatures of both.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Version {
+    /// The encoding without the signatures.
+    signed: Vec<u8>,
+    text: String,
+    policy: Policy,
+    /// The signatures, which need not be valid.
+    pub signatures: Vec<Signature>,
+}
+
+/// The reason why a version cannot follow the newest one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Rejection {
+    /// The version does not have the next number.
+    #[error("the next version must have the number {0}")]
+    Number(u64),
+    /// Only this many approvers have signed exactly this version.
+    #[error("{SIGNATURES_NEEDED} approvers must sign it, and {0} have signed it as it is now")]
+    Signatures(usize),
+}
+
+impl Version {
+    /// Returns the unsigned version of a file, or `None` if the file or its policy is too large or
+    /// the policy has a flaw.
+    #[must_use]
+    pub fn new(text: &str, policy: &Policy) -> Option<Self> {
+        let compiled = policy.encode();
+        let lengths = [text.len(), compiled.len()].map(|bytes| U32::new(bytes as u32));
+        Self::decode(&[lengths.as_bytes(), text.as_bytes(), &compiled].concat())
+    }
+
+    /// Decodes a version without verifying its signatures. Returns `None` if it is malformed.
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let (lengths, rest) = <[U32; 2]>::read_from_prefix(bytes).ok()?;
+        let (text, rest) = rest.split_at_checked(lengths[0].get() as usize)?;
+        let (compiled, rest) = rest.split_at_checked(lengths[1].get() as usize)?;
+        let signatures = <[Signature]>::ref_from_bytes(rest).ok()?;
+        let fits = text.len() <= TEXT_BYTES_MAX
+            && compiled.len() <= POLICY_BYTES_MAX
+            && signatures.len() <= APPROVERS_MAX;
+        fits.then_some(())?;
+        Some(Self {
+            signed: bytes[..bytes.len() - rest.len()].to_vec(),
+            text: std::str::from_utf8(text).ok()?.to_owned(),
+            policy: Policy::decode(compiled)?,
+            signatures: signatures.to_vec(),
+        })
+    }
+
+    /// Returns the version's encoding.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        [&self.signed, self.signatures.as_bytes()].concat()
+    }
+
+    /// Returns the text of the file.
+    #[must_use]
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// Returns the compiled policy.
+    #[must_use]
+    pub const fn policy(&self) -> &Policy {
+        &self.policy
+    }
+
+    /// Returns the hash that approvers sign.
+    #[must_use]
+    pub fn hash(&self) -> [u8; 32] {
+        blake3::derive_key(CONTEXT, &self.signed)
+    }
+
+    /// Adds a signature, in place of an earlier one by the same key.
+    pub fn sign(&mut self, key: &SigningKey) {
+        let bytes = key.0.sign(&self.hash()).as_ref().try_into();
+        let signature = Signature {
+            key: key.public(),
+            bytes: bytes.expect("an Ed25519 signature has 64 bytes"),
+        };
+        self.signatures.retain(|other| other.key != signature.key);
+        self.signatures.push(signature);
+    }
+
+    /// Returns whether a signature is one of exactly this version.
+    #[must_use]
+    pub fn is_signed_by(&self, signature: &Signature) -> bool {
+        verifies(signature, &self.hash())
+    }
+
+    /// Returns the names of those among `approvers` who have signed exactly this version.
+    #[must_use]
+    pub fn signers(&self, approvers: &[Approver]) -> Vec<String> {
+        let hash = self.hash();
+        let has_signed = |approver: &&Approver| {
+            let mut all = self.signatures.iter();
+            all.any(|one| one.key == approver.key && verifies(one, &hash))
+        };
+        approvers
+            .iter()
+            .filter(has_signed)
+            .map(|one| one.name.clone())
+            .collect()
+    }
+
+    /// Checks that the version may follow the region's newest one, or be its first. Returns the names
+    /// of those who have approved it.
+    ///
+    /// # Errors
+    /// Fails if the number is not the next one, or if too few approvers have signed.
+    pub fn follows(&self, newest: Option<&Policy>) -> Result<Vec<String>, Rejection> {
+        if let Some(next) = newest.map(|newest| newest.version.saturating_add(1))
+            && next != self.policy.version
+        {
+            return Err(Rejection::Number(next));
+        }
+        let signers = self.signers(&newest.unwrap_or(&self.policy).approvers);
+        match signers.len() {
+            SIGNATURES_NEEDED.. => Ok(signers),
+            count => Err(Rejection::Signatures(count)),
+        }
+    }
+}
+
+fn verifies(signature: &Signature, hash: &[u8; 32]) -> bool {
+    let key = UnparsedPublicKey::new(&ED25519, &signature.key);
+    key.verify(hash, &signature.bytes).is_ok()
+}
