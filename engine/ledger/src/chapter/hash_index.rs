@@ -94,6 +94,11 @@ impl Shape {
         entry as usize & ((1 << self.place_bits) - 1)
     }
 
+    /// Returns the number below which a group's entries come before this row position of a hash.
+    pub(crate) const fn bound(self, hash: u32, place: usize) -> u64 {
+        self.entry(hash, 0) as u64 + place as u64
+    }
+
     const fn entry(self, hash: u32, place: u32) -> u32 {
         // The shift drops the leading bits of the hash, which the entry's group already implies.
         hash << self.place_bits | place
@@ -188,8 +193,7 @@ impl<'a> HashIndex<'a> {
             return &[];
         };
         let whole = (1_u64 << self.shape.place_bits) as u32;
-        let base = u64::from(self.shape.entry(hash, 0));
-        let bound = |place: u32| base + u64::from(place.min(whole));
+        let bound = |place: u32| self.shape.bound(hash, place.min(whole) as usize);
         let (low, high) = (bound(places.start), bound(places.end));
         let start = entries.partition_point(|entry| u64::from(entry.get()) < low);
         let end = entries.partition_point(|entry| u64::from(entry.get()) < high);

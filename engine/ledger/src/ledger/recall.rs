@@ -257,7 +257,7 @@ impl Search {
                     self.look_up(books, at);
                 }
             }
-            self.missed = reader.take_missed();
+            self.missed = reader.take_missed_by_write();
             if !self.missed.is_empty() || lookups == LOOKUPS_AT_ONCE {
                 return Recall::Unfinished;
             }

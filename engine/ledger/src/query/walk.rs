@@ -87,12 +87,17 @@ impl Walk {
         let books = slice.books;
         let attached = books.transfers.rows().attached();
         while !self.rows.is_empty() {
-            let old = self.next_old(books, &[vec![key]], false);
-            let rows = match &old {
-                Some((rows, _)) => rows.clone(),
-                None => self.within(books.indexed_with(self.next(), Some(key))),
-            };
             let (mut is_done, reversed) = (false, self.reversed);
+            let (rows, old) = match self.next_old(books, &[vec![key]], false) {
+                Some((mut rows, chapter)) => {
+                    let listed = chapter.and_then(|it| it.next_rows_with(key, &mut rows, reversed));
+                    (rows, Some(listed.unwrap_or_default()))
+                }
+                None => (
+                    self.within(books.indexed_with(self.next(), Some(key))),
+                    None,
+                ),
+            };
             let step = |row| {
                 // An index may name a row twice in succession.
                 if !self.rows.contains(&row) {
@@ -106,10 +111,7 @@ impl Walk {
                 }
             };
             let flow = match old {
-                Some((_, chapter)) => {
-                    let listed = chapter.map(|chapter| chapter.rows_with(key, rows.clone()));
-                    each(listed.into_iter().flatten(), reversed, step)
-                }
+                Some(listed) => each(listed.into_iter(), reversed, step),
                 None => books.visit(rows.clone(), key, reversed, step),
             };
             if flow.is_break() {

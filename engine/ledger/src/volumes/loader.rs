@@ -3,6 +3,8 @@
 //! - Each page is asked of the disk, the stores and the peers in turn, until a copy passes its check.
 //! - Reads from the disk never queue behind those from elsewhere, so a store that is away delays
 //!   only the readers that need it.
+//! - The pages that a write needs are asked of the disk at once. Those of reads follow a few at a
+//!   time, so that neither a write nor the log queues behind them, and no turn verifies many.
 //! - A page that nobody has is not asked for again for a moment, and its readers are refused.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -17,6 +19,9 @@ use crate::volumes::pages::{self, Check, PAGE_BYTES};
 
 /// The number of reads from stores and peers that one group has in flight at most.
 const REMOTE_READS_MAX: usize = 64;
+
+/// The number of reads from the disk that one group has in flight before the pages of reads wait.
+const DISK_READS_MAX: usize = 2;
 
 /// The nanoseconds after which a reader that has got none of its pages is refused.
 const PATIENCE_NS: u64 = 5_000_000_000;
@@ -79,7 +84,9 @@ impl Missed {
 #[derive(Default)]
 pub(super) struct Loader {
     loads: BTreeMap<Part, Load>,
-    local: Vec<Part>,
+    /// The parts that have not been asked of the disk yet, for writes and for reads.
+    urgent: Vec<Part>,
+    local: VecDeque<Part>,
     remote: VecDeque<Part>,
     failed: VecDeque<Part>,
     /// The part and the source of each order in flight, by token.
@@ -95,7 +102,7 @@ pub(super) struct Loader {
 impl Loader {
     pub(super) fn want(&mut self, part: Part, volume: Volume, wanted: Wanted, now: u64) {
         self.loads.entry(part).or_insert_with(|| {
-            self.local.push(part);
+            self.local.push_back(part);
             Load {
                 volume,
                 wanted,
@@ -103,6 +110,17 @@ impl Loader {
                 since: now,
                 has_failed: false,
             }
+        });
+    }
+
+    /// Lets the parts that a write has missed overtake those of reads.
+    pub(super) fn hurry(&mut self, missed: &Missed) {
+        let mut own = missed.parts.clone();
+        own.sort_unstable();
+        self.local.retain(|part| {
+            let is_own = own.binary_search(part).is_ok();
+            self.urgent.extend(is_own.then_some(*part));
+            !is_own
         });
     }
 
@@ -155,7 +173,10 @@ impl Loader {
 
     fn next_part(&mut self) -> Option<Part> {
         let has_room = self.remote_asked < REMOTE_READS_MAX;
-        (self.local.pop()).or_else(|| self.remote.pop_front_if(|_| has_room))
+        let is_disk_free = self.asked.len() - self.remote_asked < DISK_READS_MAX;
+        (self.urgent.pop())
+            .or_else(|| self.local.pop_front_if(|_| is_disk_free))
+            .or_else(|| self.remote.pop_front_if(|_| has_room))
     }
 
     pub(super) fn has_asked(&self, token: u64) -> bool {
@@ -205,5 +226,36 @@ impl Load {
             }
         }
         Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pages_of_a_write_overtake_those_of_reads() {
+        let (mut loader, mut files) = (Loader::default(), Vec::new());
+        let mut advance = |loader: &mut Loader| {
+            let before = files.len();
+            loader.advance(&Conditions::default(), |file, _| {
+                files.push(file);
+                file
+            });
+            files[before..].to_vec()
+        };
+        for file in 0..100 {
+            loader.want((file, 0), Volume::new(1, 0), Wanted::Head(0), 0);
+        }
+        assert_eq!(advance(&mut loader), [0, 1]);
+        loader.hurry(&Missed {
+            parts: vec![(70, 0), (1, 0), (50, 0), (60, 0)],
+            ..Missed::default()
+        });
+        assert_eq!(advance(&mut loader), [70, 60, 50]);
+        for file in [0, 1, 50, 60] {
+            loader.answer(file, Ok(Vec::new()), 0, &mut Cache::default());
+        }
+        assert_eq!(advance(&mut loader), [2]);
     }
 }

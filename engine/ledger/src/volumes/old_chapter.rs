@@ -27,6 +27,11 @@ const WINDOW: usize = 16;
 /// The number of further windows that a reader gets who goes through the rows in order.
 const WINDOWS_AHEAD: usize = 8;
 
+/// The number of a key's rows that one step of a search takes from the index.
+const LISTED_MAX: usize = 256;
+
+const ENTRY_BYTES: usize = size_of::<U32>();
+
 /// The positions of the sections in a footer.
 const ROWS: usize = 0;
 const BALANCES: usize = 1;
@@ -57,6 +62,12 @@ impl<'a> OldChapter<'a> {
     /// Returns the numbers of the chapter's rows.
     pub(crate) fn rows(&self) -> Range<usize> {
         self.reader.rows_of(self.head.volume.child(self.child))
+    }
+
+    const fn shape(&self) -> Shape {
+        Shape {
+            place_bits: self.reader.row_bits,
+        }
     }
 
     fn section_bytes(&self, section: usize) -> usize {
@@ -143,33 +154,83 @@ impl<'a> OldChapter<'a> {
         balance_stream::read(place % STRIDE, &self.bytes(BALANCES, part)?, &[0; 4])
     }
 
-    /// Returns the numbers of the rows that one of the chapter's indexes lists for a key.
-    fn listed(&self, section: usize, key: Key) -> Option<Vec<usize>> {
-        let shape = Shape {
-            place_bits: self.reader.row_bits,
-        };
+    /// Returns the bytes of a section that hold the entries of a key's hash group.
+    fn group(&self, section: usize, key: Key) -> Option<Range<usize>> {
+        let shape = self.shape();
         let (slice, group) = shape.locate(key.hash());
         let directory = (shape.slices() + 1) * size_of::<U64>();
         let at = self.section_bytes(section).checked_sub(directory)? + slice * size_of::<U64>();
         let slice = U64::read_from_bytes(&self.bytes(section, at..at + size_of::<U64>())?).ok()?;
         let slice = slice.get() as usize;
         let entries = self.between((section, slice), group, 0)?;
-        let at = |entry: usize| slice + (shape.slice_groups() + 1 + entry) * size_of::<U32>();
-        let entries = self.bytes(section, at(entries.start)..at(entries.end))?;
+        let at = |entry: usize| slice + (shape.slice_groups() + 1 + entry) * ENTRY_BYTES;
+        Some(at(entries.start)..at(entries.end))
+    }
+
+    /// Returns the numbers of the rows that these entries of a section list for a key.
+    fn listed(&self, section: usize, entries: Range<usize>, key: Key) -> Option<Vec<usize>> {
+        let (shape, first) = (self.shape(), self.rows().start);
+        let entries = self.bytes(section, entries)?;
         let entries = <[U32]>::ref_from_bytes(&entries).ok()?.iter();
         let own = entries.filter(|entry| shape.is_entry_of(entry.get(), key.hash()));
-        let first = self.rows().start;
         Some(
             own.map(|entry| first + shape.place(entry.get().into()))
                 .collect(),
         )
     }
 
+    /// Returns the offset of the first of these entries of the fields that is not before a key's row.
+    fn seek(&self, entries: Range<usize>, key: Key, row: usize) -> Option<usize> {
+        let bound = self.shape().bound(key.hash(), row - self.rows().start);
+        let Range { mut start, mut end } = entries;
+        while start < end {
+            let middle = start + (end - start) / ENTRY_BYTES / 2 * ENTRY_BYTES;
+            let entry = self.bytes(FIELDS, middle..middle + ENTRY_BYTES)?;
+            match u64::from(U32::read_from_bytes(&entry).ok()?.get()) < bound {
+                true => start = middle + ENTRY_BYTES,
+                false => end = middle,
+            }
+        }
+        Some(start)
+    }
+
     /// Returns the numbers of the rows among `rows` that may have a field's value, in order.
     pub(crate) fn rows_with(&self, key: Key, rows: Range<usize>) -> Vec<usize> {
-        let mut listed = self.listed(FIELDS, key).unwrap_or_default();
+        let group = self.group(FIELDS, key);
+        let listed = group.and_then(|group| self.listed(FIELDS, group, key));
+        let mut listed = listed.unwrap_or_default();
         listed.retain(|row| rows.contains(row));
         listed
+    }
+
+    /// Acts as [`Self::rows_with`], but takes bounded time. If many rows have the value, it shortens
+    /// `rows` to those that come first in the given direction. They must all be the chapter's.
+    pub(crate) fn next_rows_with(
+        &self,
+        key: Key,
+        rows: &mut Range<usize>,
+        reversed: bool,
+    ) -> Option<Vec<usize>> {
+        let most = LISTED_MAX.min(self.rows().len() / 4) * ENTRY_BYTES;
+        let mut entries = self.group(FIELDS, key)?;
+        if entries.len() > most {
+            entries.start = self.seek(entries.clone(), key, rows.start)?;
+            entries.end = self.seek(entries.clone(), key, rows.end)?;
+        }
+        let is_cut = entries.len() > most;
+        match (is_cut, reversed) {
+            (true, true) => entries.start = entries.end - most,
+            (true, false) => entries.end = entries.start + most,
+            (false, _) => {}
+        }
+        let mut listed = self.listed(FIELDS, entries, key)?;
+        listed.retain(|row| rows.contains(row));
+        match (is_cut, reversed) {
+            (true, true) => rows.start = *listed.first()?,
+            (true, false) => rows.end = listed.last()? + 1,
+            (false, _) => {}
+        }
+        Some(listed)
     }
 
     /// Returns the blocks that may have a key of each list, in order.
@@ -193,7 +254,8 @@ impl<'a> OldChapter<'a> {
     /// Returns the number and the content of the row with this id.
     pub(super) fn find_id(&self, id: u128) -> Option<(usize, EventRow)> {
         // Entries with equal hashes are sorted by id.
-        let mut rows = &self.listed(IDS, Key::new(Field::Id, id))?[..];
+        let key = Key::new(Field::Id, id);
+        let mut rows = &self.listed(IDS, self.group(IDS, key)?, key)?[..];
         while let Some(&middle) = rows.get(rows.len() / 2) {
             let event = self.row(middle)?;
             rows = match event.fields().id.get() {

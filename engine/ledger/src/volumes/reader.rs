@@ -100,6 +100,15 @@ impl Reader {
         }
     }
 
+    /// Ends the run of a write, whose pages are loaded before those of reads.
+    pub(crate) fn take_missed_by_write(&self) -> Missed {
+        let missed = self.take_missed();
+        if !missed.parts.is_empty() {
+            self.loader.borrow_mut().hurry(&missed);
+        }
+        missed
+    }
+
     /// Runs a function as if nothing had been missed yet. It must not miss anything itself.
     pub(crate) fn afresh<T>(&self, run: impl FnOnce() -> T) -> T {
         let missed = self.missed.take();
