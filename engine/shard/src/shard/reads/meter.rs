@@ -5,6 +5,8 @@
 //!   chapter. Reads of that kind then pause, so that a write meets few such steps on its way.
 //! - On a processor that other threads compete for, the core sleeps between slices. A thread that
 //!   never sleeps gets the processor back late, and its writes and heartbeats would wait as well.
+//!   The same happens under a quota of processor time. So while such a core writes, a turn that
+//!   something else has begun during that sleep has no slice either.
 //! - Reported work counts as time too, so a slice also ends if the clock stands still.
 
 use raft::ids::Time;
@@ -28,8 +30,8 @@ const PAUSE_NS_MAX: u64 = 4_000_000;
 /// nanoseconds.
 const LOST_NS: u64 = 1_000_000;
 /// The core then sleeps between slices for this many times as long, but at most `CROWDED_NS_MAX`.
-const CROWDED_FACTOR: u64 = 64;
-const CROWDED_NS_MAX: u64 = 2_000_000_000;
+const CROWDED_FACTOR: u64 = 512;
+const CROWDED_NS_MAX: u64 = 4_000_000_000;
 
 /// Remembers whether a core has recently written, or lost its processor.
 #[derive(Default)]
@@ -39,6 +41,8 @@ pub(super) struct Share {
     /// The time at which the reads asked for the next turn to follow at once.
     asked_at: Option<Time>,
     crowded_until: Time,
+    /// The time before which the reads get no slice.
+    resting_until: Time,
 }
 
 impl Share {
@@ -73,10 +77,19 @@ impl Share {
         }
     }
 
+    /// Returns the time of the next slice, if this turn must have none.
+    pub(super) fn rest(&self, now: Time) -> Option<Time> {
+        (now < self.resting_until).then_some(self.resting_until)
+    }
+
     /// Returns when the reads get their next turn, if they have work left.
-    pub(super) fn next_turn(&mut self, now: Time) -> Wants {
+    pub(super) fn next_turn(&mut self, now: Time, is_slice_used_up: bool) -> Wants {
         if now < self.crowded_until {
-            return Wants::Wait(Some(now.plus(limits::READ_SHARE * limits::READ_SLICE_NS)));
+            let next = now.plus(limits::READ_SHARE * limits::READ_SLICE_NS);
+            if is_slice_used_up && now < self.writing_until {
+                self.resting_until = next;
+            }
+            return Wants::Wait(Some(next));
         }
         self.asked_at = Some(now);
         Wants::Again
@@ -164,13 +177,28 @@ mod tests {
         let mut share = Share::default();
         let mut next = |now: u64| {
             turn(&mut share, (0, now), 0, 1_000);
-            share.next_turn(Time(now))
+            share.next_turn(Time(now), true)
         };
         assert_eq!([next(0), next(LOST_NS / 2)], [Wants::Again; 2]);
         for now in [3 * LOST_NS, 100 * LOST_NS] {
             assert_eq!(next(now), Wants::Wait(Some(Time(now + 150_000))));
         }
-        assert_eq!(next(200 * LOST_NS), Wants::Again);
+        assert_eq!(next(2_000 * LOST_NS), Wants::Again);
+    }
+
+    #[test]
+    fn a_crowded_core_that_writes_rests_after_a_whole_slice() {
+        for (written, is_used_up, rests) in [(1, true, true), (1, false, false), (0, true, false)] {
+            let mut share = Share::default();
+            for now in [0, LOST_NS] {
+                assert_eq!(share.rest(Time(now)), None);
+                turn(&mut share, (0, now), written, 1_000);
+                share.next_turn(Time(now), is_used_up);
+            }
+            let end = Time(LOST_NS + 150_000);
+            assert_eq!(share.rest(Time(LOST_NS + 1)), rests.then_some(end));
+            assert_eq!(share.rest(end), None);
+        }
     }
 
     #[test]

@@ -357,6 +357,9 @@ impl Reads {
         clock: &impl Clock,
     ) -> Wants {
         let (now, answered) = (clock.now(), serving.replies.counts.answered);
+        if let Some(end) = self.share.rest(now) {
+            return Wants::Wait(Some(end));
+        }
         if self.wake_at.take_if(|at| *at <= now).is_some() {
             self.stuck = 0;
         }
@@ -380,8 +383,9 @@ impl Reads {
         }
         // A transport may report the replies that it has sent only when it is polled again.
         let awaits_report = serving.replies.counts.answered > answered && !self.open.is_empty();
-        match self.stuck < self.queues.len() || awaits_report {
-            true => self.share.next_turn(clock.now()),
+        let has_work = self.stuck < self.queues.len();
+        match has_work || awaits_report {
+            true => self.share.next_turn(clock.now(), has_work),
             false => Wants::Wait(self.wake_at),
         }
     }
@@ -412,7 +416,8 @@ impl Reads {
         let (head, leader) = (read.request.head, replica.raft.leader());
         let is_lost = replica.is_void || replica.restores != read.restores;
         let is_ended = is_lost || self.cancelled.contains(&read.id());
-        if is_ended || read.wait(replica) == Wait::Failed {
+        let is_unnamed = raft::caller::is_missing(&replica.machine, head.operation);
+        if is_ended || is_unnamed || read.wait(replica) == Wait::Failed {
             self.end(queue, kind, read);
             let status = if is_ended {
                 Status::Unavailable
