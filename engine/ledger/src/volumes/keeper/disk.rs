@@ -133,6 +133,13 @@ impl Tasks {
 
     async fn is_absent(&self, volume: Volume, part: Part) -> bool {
         let file = [volume.piece_file(Table::Fields, 0), volume.head_file()][part as usize];
+        // A snapshot from a peer brings chapters without their table.
+        let last = self.look(|state| state.chapter_file(volume.chapters().end - 1));
+        let has_chapters = (volume.height, part) == (1, Part::Rows);
+        self.lacks(file).await && (!has_chapters || self.lacks(last).await)
+    }
+
+    async fn lacks(&self, file: u64) -> bool {
         (self.read(Source::Disk, file, (0, 1)).await).is_err_and(Lack::is_final)
     }
 
