@@ -17,7 +17,8 @@
 //! - The replica keeps serving from its old state until the restore begins, and serves nothing
 //!   during the restore.
 //! - A replica that started with damaged chapters fetches the files of its own manifest. That needs
-//!   no leader, and changes neither its log nor its Raft state.
+//!   no leader, and changes neither its log nor its Raft state. Its peers may have left such a chapter
+//!   to the object store, so after failures it alternates with their newest snapshot.
 
 mod files;
 mod install;
@@ -215,6 +216,28 @@ impl Fetch {
         }
     }
 
+    /// Switches a replica that lacks chapters between its own snapshot and a peer's newest.
+    fn alternate<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
+        let replica = &context.groups.replicas[self.slot as usize];
+        let files = &replica.files;
+        let own = files.manifest.as_ref().filter(|own| {
+            files.lacks_chapters() && own.last.index == replica.applied && own.last == self.want
+        });
+        let Some(own) = own.filter(|_| self.waits_for_peer()) else {
+            return;
+        };
+        let mut next = FetchStage::Files(Gathering::new(own.clone(), own.encode(), files));
+        if let FetchStage::Files(gathering) = &self.stage {
+            if let Some(inward) = &gathering.inward {
+                context.io.archive.abandon(now.0, inward.name);
+            }
+            if gathering.is_own(replica) {
+                next = FetchStage::fresh();
+            }
+        }
+        self.stage = next;
+    }
+
     /// Returns whether the fetch waits for the peer, and not for this node's disk.
     fn waits_for_peer(&self) -> bool {
         match &self.stage {
@@ -282,6 +305,7 @@ impl Snapshots {
                         // groups fetch first.
                         fetch.tries = 0;
                         fetch.pause(now());
+                        fetch.alternate(context, now());
                         self.fetches.list.push(list.remove(at));
                         continue;
                     }

@@ -114,7 +114,7 @@ impl Snapshots {
                         fetch.tries = 0;
                     }
                     PartStatus::Busy => {}
-                    // A newer snapshot would need the same chapter, so keep this manifest. The next
+                    // A newer snapshot may need the same chapter, so keep this manifest. The next
                     // peer is tried after the timeout.
                     _ if inward.name.kind == FileKind::Chapter => {}
                     // The peer has replaced this snapshot by a newer one, so request its newest
