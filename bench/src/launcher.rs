@@ -13,7 +13,7 @@ use crate::ports::{free_ports, loopback};
 use crate::progress::Phase;
 use crate::relay::Links;
 use crate::target::{Node, Target};
-use engine::{Layout, NodeAddress};
+use engine::Layout;
 use ledger::instruction::operation::GET_OPEN_TRANSACTIONS;
 use ledger::transaction::OpenFilter;
 use net::request::{Consistency, Status};
@@ -145,22 +145,7 @@ impl Nodes {
 
     /// Returns the layout with which a client reaches the nodes directly.
     pub(crate) fn layout(&self) -> Layout {
-        let address = |node: &Node| NodeAddress {
-            id: node.id,
-            address: node.base,
-        };
-        let Target {
-            cluster,
-            nodes,
-            cores,
-            groups,
-        } = &self.target;
-        Layout::new(
-            *cluster,
-            nodes.iter().map(address).collect(),
-            *cores as u16,
-            (*groups).into(),
-        )
+        self.target.layout()
     }
 
     /// Returns the command `format` or `restore`, with the flags that place a node in its cluster.

@@ -48,6 +48,9 @@ pub struct Extras<'a> {
     pub scrape: Option<Duration>,
     /// True to give transfers random ids instead of increasing ones.
     pub random_ids: bool,
+    /// True to judge every transfer by 64 rules, of which one keeps a total for each account. It cannot
+    /// be combined with `certify`.
+    pub rules: bool,
 }
 
 impl std::fmt::Debug for Extras<'_> {
@@ -55,6 +58,7 @@ impl std::fmt::Debug for Extras<'_> {
         f.debug_struct("Extras")
             .field("scrape", &self.scrape)
             .field("random_ids", &self.random_ids)
+            .field("rules", &self.rules)
             .finish_non_exhaustive()
     }
 }
@@ -94,7 +98,7 @@ pub fn run_with(
     let extras = Extras {
         certify,
         scrape,
-        random_ids: false,
+        ..Extras::default()
     };
     run_with_extras(options, extras, progress)
 }
@@ -287,6 +291,9 @@ fn measure(
         progress,
         watch,
     )?;
+    if extras.rules {
+        crate::ruled::put(&target, &crate::ruled::many(), clock, limit)?;
+    }
     await_memory(&target, progress, watch)?;
     let plan = Plan {
         options,

@@ -5,6 +5,7 @@
 
 use std::net::SocketAddr;
 
+use engine::{Layout, NodeAddress};
 use net::placement;
 
 /// One node of the cluster.
@@ -32,6 +33,19 @@ pub struct Target {
 }
 
 impl Target {
+    pub(crate) fn layout(&self) -> Layout {
+        let address = |node: &Node| NodeAddress {
+            id: node.id,
+            address: node.base,
+        };
+        Layout::new(
+            self.cluster,
+            self.nodes.iter().map(address).collect(),
+            self.cores as u16,
+            self.groups.into(),
+        )
+    }
+
     /// Returns the core that runs a group.
     pub fn core_of(&self, group: u32) -> u32 {
         let cores = u16::try_from(self.cores).expect("cores are at most 256");

@@ -22,9 +22,9 @@ pub const RECORD_SIZE: usize = 128;
 /// The size of an id, in bytes.
 pub const ID_SIZE: usize = 16;
 /// The `ledger` field of every account and transfer.
-const LEDGER: u32 = 700;
+pub(crate) const LEDGER: u32 = 700;
 /// The `code` field of every account and transfer.
-const CODE: u16 = 1;
+pub(crate) const CODE: u16 = 1;
 /// The largest amount of a transfer. The smallest is 1.
 const AMOUNT_MAX: u64 = 1 << 14;
 

@@ -8,6 +8,7 @@
 //!   timeout before another is tried.
 //! - While a request is overdue, the client searches for nodes that have joined or moved.
 
+mod amendments;
 pub mod discovery;
 pub mod log_reader;
 pub mod members;
@@ -27,6 +28,7 @@ use net::client::{ClientConnection, ClientError as ConnectionError, ClientOption
 use net::frame::Kind;
 use net::request::{Consistency, ReplyHead, RequestHead, Status};
 use net::session::SessionError;
+use raft::caller::Caller;
 use raft::ids::{GroupId, NodeId, Time};
 
 use crate::client::discovery::Discovery;
@@ -75,6 +77,7 @@ pub struct Client {
     search: Search,
     /// The time from which the current request is overdue.
     overdue_at: Time,
+    caller: Option<Caller>,
 }
 
 /// The outcome of sending a request to one node.
@@ -92,12 +95,14 @@ impl Client {
     }
 
     /// Creates a client with a unique `identity` for a cluster that has been discovered. It uses the
-    /// certificates of the discovery, and follows the nodes' host names to new addresses.
+    /// certificates of the discovery, and follows the nodes' host names to new addresses. Its requests are
+    /// those of the certificate's holder.
     #[must_use]
     pub fn discovered(discovery: Discovery, identity: u128) -> Self {
         Self {
             search: discovery.search(),
             overdue_at: Time(0),
+            caller: discovery.caller(),
             layout: discovery.layout,
             identity,
             number: 0,
@@ -118,6 +123,16 @@ impl Client {
     #[must_use]
     pub const fn layout(&self) -> &Layout {
         &self.layout
+    }
+
+    /// Makes the next requests those of a caller, whose rights then apply, or with `None` of nobody. A
+    /// cluster with TLS accepts that only with a node's certificate.
+    pub const fn act_for(&mut self, caller: Option<Caller>) {
+        self.caller = caller;
+    }
+
+    fn caller_name(&self) -> &str {
+        self.caller.as_ref().map_or("", Caller::as_str)
     }
 
     /// Sets the total timeout of a request.
@@ -293,7 +308,13 @@ impl Client {
             }
         };
         connection.set_timeout(left(deadline)?);
-        connection.send(head, std::slice::from_ref(body), crc(body))?;
+        connection.queue_for(
+            self.caller_name(),
+            head,
+            std::slice::from_ref(body),
+            crc(body),
+        )?;
+        connection.flush()?;
         let mut wait = slow_reads::Wait::new(head, deadline, latest);
         let (reply, result) = loop {
             let left = wait.left(&mut connection)?;

@@ -37,6 +37,8 @@ pub use ledger::change::{Change, ChangeKind};
 pub use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus};
 pub use ledger::transfer::{Transfer, TransferFlags};
 pub use net::demand::{Durability, Freshness};
+pub use net::tls::name::Holder;
+pub use raft::caller::Caller;
 pub use raft::ids::{GroupId, Index, NodeId};
 pub use shard::manifest;
 

@@ -65,6 +65,7 @@ impl Node {
             cold_keys: None,
             backup: None,
             old_history: Default::default(),
+            location: String::new(),
         }
     }
 

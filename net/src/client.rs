@@ -201,6 +201,17 @@ impl ClientConnection {
         Ok(self.session.request(head, bulk, crc)?)
     }
 
+    /// Acts as [`ClientConnection::queue`] for the caller with this name; see [`Session::request_for`].
+    pub fn queue_for(
+        &mut self,
+        caller: &str,
+        head: &RequestHead,
+        bulk: &[Bytes],
+        crc: u32,
+    ) -> Result<(), ClientError> {
+        Ok(self.session.request_for(caller, head, bulk, crc)?)
+    }
+
     /// Writes all queued requests, and blocks until that is done.
     pub fn flush(&mut self) -> Result<(), ClientError> {
         self.flush_until((self.clock)().saturating_add(nanos(self.timeout)))

@@ -9,7 +9,7 @@
 //!   An idle connection stays open.
 
 use crate::frame::{FrameError, Kind, VERSION_MAX, VERSION_MIN};
-use crate::handshake::{Demands, Hello, Identity, LEVEL_MAX, Role};
+use crate::handshake::{Demands, Hello, Identity, LEVEL_MAX, LEVEL_OF_NAMES, Role};
 use crate::inbound::Inbound;
 use crate::limits::{FrameLimits, HOARD_IDLE_NS, HOARD_NS, Limits};
 use crate::outbound::Outbound;
@@ -267,6 +267,9 @@ impl Connection {
         self.pass.map_or(Ok(()), |pass| pass.check_hello(&hello))?;
         let versions = match hello.role {
             Role::Peer => levels_from(demands.level),
+            Role::Client if hello.version_max == u16::from(LEVEL_OF_NAMES) => {
+                (VERSION_MIN, hello.version_max)
+            }
             Role::Client => (VERSION_MIN, VERSION_MAX),
         };
         let is_member = |node| {

@@ -268,6 +268,11 @@ impl Endpoint {
         }
     }
 
+    /// Returns the address from which an incoming connection has come.
+    pub fn remote_address(&self, id: ConnectionId) -> Option<IpAddr> {
+        self.slots.get(id)?.from
+    }
+
     /// Ends a connection because TLS has failed. The other side gets time to read the TLS alert.
     pub fn insecure(&mut self, id: ConnectionId, fault: Fault, now: u64) {
         self.now = now;

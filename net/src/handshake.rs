@@ -31,6 +31,10 @@ pub const LEVEL_MAX: u8 = 5;
 /// follower that does not know it, even if the leader has the higher id.
 pub const LEVEL_OF_MEMBERS: u8 = 2;
 
+/// The first format level whose nodes accept a caller's name after the head of a request. A client
+/// offers it as its newest version, so that the WELCOME says whether the node has it.
+pub const LEVEL_OF_NAMES: u8 = 5;
+
 /// The conditions for accepting a peer that change while a core runs.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Demands {

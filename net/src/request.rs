@@ -195,6 +195,12 @@ impl RequestHead {
         })
     }
 
+    /// Splits the head of a REQUEST frame into the part that [`Self::decode`] reads, and the name of
+    /// the caller for whom a node sends the request. The name is empty if there is none.
+    pub fn split_name(head: &[u8]) -> (&[u8], &[u8]) {
+        head.split_at(REQUEST_HEAD_BYTES.min(head.len()))
+    }
+
     /// Decodes the head of a REQUEST frame.
     pub fn decode(head: &[u8]) -> Result<RequestHead, BadHead> {
         let wire = WireRequest::read_from_bytes(head).map_err(|_| BadHead)?;

@@ -7,8 +7,8 @@
 use bytes::Bytes;
 use thiserror::Error;
 
-use crate::frame::{Codec, FrameError, Kind};
-use crate::handshake::{Hello, Welcome};
+use crate::frame::{Codec, FrameError, Kind, VERSION_MAX};
+use crate::handshake::{Hello, LEVEL_OF_NAMES, Welcome};
 use crate::inbound::Inbound;
 use crate::inspect::InspectHead;
 use crate::limits::{FrameLimits, Limits, MIB};
@@ -77,7 +77,10 @@ impl Session {
             queue_frames_max,
             ..
         } = Limits::default();
-        let hello = Hello::from_client(cluster, codec);
+        let hello = Hello {
+            version_max: LEVEL_OF_NAMES.into(),
+            ..Hello::from_client(cluster, codec)
+        };
         let limits = FrameLimits::HANDSHAKE;
         let mut outbound = Outbound::new(cluster, limits, client_queue_bytes_max, queue_frames_max);
         outbound
@@ -113,7 +116,7 @@ impl Session {
                         ..
                     } = Limits::default();
                     self.outbound.agree(
-                        welcome.version,
+                        welcome.version.min(VERSION_MAX),
                         welcome.codec,
                         FrameLimits::CLIENT,
                         client_queue_bytes_max,
@@ -144,6 +147,30 @@ impl Session {
         bulk_crc: u32,
     ) -> Result<(), SendError> {
         self.send(Kind::REQUEST, &head.encode(), bulk, bulk_crc)
+    }
+
+    /// Acts as [`Self::request`] for the caller with this name. An older node gets the request without
+    /// the name, which is right because its cluster can have no rules. An empty name names nobody.
+    pub fn request_for(
+        &mut self,
+        caller: &str,
+        head: &RequestHead,
+        bulk: &[Bytes],
+        bulk_crc: u32,
+    ) -> Result<(), SendError> {
+        if caller.is_empty()
+            || self
+                .welcome
+                .is_none_or(|welcome| welcome.version < LEVEL_OF_NAMES.into())
+        {
+            return self.request(head, bulk, bulk_crc);
+        }
+        self.send(
+            Kind::REQUEST,
+            &[&head.encode(), caller.as_bytes()].concat(),
+            bulk,
+            bulk_crc,
+        )
     }
 
     /// Queues a request for information about the node itself.

@@ -9,7 +9,7 @@
 pub mod memory;
 pub mod tcp;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
 
@@ -172,6 +172,11 @@ pub trait Transport {
     /// without TLS. It is known for every event of the last `poll`, even if the connection has
     /// ended since.
     fn holder(&self, _connection: ConnectionId) -> Option<Holder> {
+        None
+    }
+
+    /// Returns the address from which an incoming connection has come, if it is known.
+    fn remote_address(&self, _connection: ConnectionId) -> Option<IpAddr> {
         None
     }
 

@@ -17,7 +17,7 @@ use crate::verbs::books::{account, statement, transfer, trial_balance};
 use crate::verbs::{
     balance, bench, cert, changes, cold, completion, config, credit, demo, doctor, examples,
     explain, export, format, history, import, inspect, keys, limits, man, members, proxy,
-    reconcile, restore, start, status, transactions, upgrade,
+    reconcile, restore, rules, start, status, transactions, upgrade,
 };
 
 /// The sections of the list of subcommands: the first subcommand of each, and its heading.
@@ -101,6 +101,8 @@ pub(crate) enum Verb {
     Import(import::Arguments),
     /// Show and set the credit limit of an account
     Credit(credit::Arguments),
+    /// Check, approve and put a region's rules, and explain what they have refused
+    Rules(rules::Arguments),
     /// Prepare a data folder for a node
     Format(format::Arguments),
     /// Prepare a node of a new cluster from a backup, or keep a standby

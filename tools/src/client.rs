@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use engine::clock::SystemClock;
 use engine::{LedgerClient, LedgerClientError, Pending};
 use ledger::credit_limit::{CreditLimit, CreditLimitFilter};
 use net::client::ClientError;
@@ -27,10 +28,12 @@ impl<'a> Ledger<'a> {
     /// Fetches the cluster's layout from the given nodes, and connects a ledger client to them.
     pub(crate) fn connect(nodes: &'a Nodes, timeout: Duration) -> Result<Self, Failure> {
         let discovery = nodes.discover(timeout)?;
-        let groups = discovery.layout().groups;
+        let (groups, caller) = (discovery.layout().groups, discovery.caller());
         let client = LedgerClient::discovered(discovery);
         Ok(Self {
-            client: client.map_err(|error| failure(nodes, &error))?,
+            client: client
+                .map_err(|error| failure(nodes, &error))?
+                .acting_for(caller),
             nodes,
             timeout,
             groups,
@@ -68,6 +71,13 @@ impl<'a> Ledger<'a> {
         let told = call(&self.client).and_then(|pending| pending.wait_for(self.timeout));
         told.map_err(|error| failure(self.nodes, &error))
     }
+}
+
+/// Returns a new id for a change. It starts with the time in milliseconds, so it increases like time-based
+/// transfer ids, and ends with the low bits of `number`.
+pub(crate) fn fresh_id(number: u128) -> u128 {
+    let now = u128::from(SystemClock.wall() / 1_000_000) << 80;
+    now | u128::from(std::process::id()) << 48 | number & 0xFFFF_FFFF_FFFF
 }
 
 fn failure(nodes: &Nodes, error: &LedgerClientError) -> Failure {

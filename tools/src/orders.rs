@@ -13,7 +13,7 @@ use std::time::Duration;
 use engine::NodeId;
 use engine::addresses::place::Place;
 use engine::clock::SystemClock;
-use engine::members::{self, Progress, Target, TargetError};
+use engine::members::{self, Placed, Placement, Progress, Target, TargetError};
 use net::client::ClientError;
 use net::handshake::LEVEL_OF_MEMBERS;
 use net::refusal::Refusal;
@@ -43,6 +43,8 @@ pub(crate) struct Survey<'a> {
     /// The progress of each core that has groups, for each node that answered. The list is empty if
     /// the node's version is too old to report it.
     pub(crate) answers: BTreeMap<u32, Vec<Progress>>,
+    /// The site, the keys and the store of each node that answered.
+    pub(crate) placements: BTreeMap<u32, Placement>,
     /// The most up-to-date answer from core 0 of any node.
     pub(crate) newest: Progress,
 }
@@ -56,6 +58,7 @@ impl<'a> Survey<'a> {
             contact,
             given: BTreeMap::new(),
             answers: BTreeMap::new(),
+            placements: BTreeMap::new(),
             newest: Progress::default(),
         };
         let mut silent = Vec::new();
@@ -261,6 +264,7 @@ impl<'a> Survey<'a> {
         let places: Vec<Place> = nodes.iter().filter_map(place).collect();
         let members: BTreeSet<u32> = nodes.iter().map(|node| node.id).collect();
         self.answers.clear();
+        self.placements.clear();
         for (node, cores) in ask_all(self.contact, &places, order).into_iter().flatten() {
             if members.contains(&node) {
                 self.note(node, cores);
@@ -268,7 +272,10 @@ impl<'a> Survey<'a> {
         }
     }
 
-    fn note(&mut self, node: u32, cores: Vec<Progress>) {
+    fn note(&mut self, node: u32, cores: Vec<Placed>) {
+        self.placements
+            .extend(cores.first().map(|core| (node, core.placement.clone())));
+        let cores = Vec::from_iter(cores.into_iter().map(|core| core.progress));
         let knowledge = |core: &Progress| (core.nodes.order, core.removed.len(), core.reached);
         if let Some(first) = cores
             .first()
@@ -284,7 +291,7 @@ fn ask_all(
     asked: &Contact,
     places: &[Place],
     order: Order<'_>,
-) -> Vec<Result<(u32, Vec<Progress>), Silence>> {
+) -> Vec<Result<(u32, Vec<Placed>), Silence>> {
     in_parallel(places, |place| {
         Nodes::ask_at(place, |address| ask(asked, address, order)).map(|(_, told)| told)
     })
@@ -294,7 +301,7 @@ fn ask(
     asked: &Contact,
     mut address: SocketAddr,
     order: Order<'_>,
-) -> Result<(u32, Vec<Progress>), Silence> {
+) -> Result<(u32, Vec<Placed>), Silence> {
     let mut connection = asked.connect(address, PATIENCE)?;
     let welcome = *connection.welcome();
     let base = address.port().saturating_sub(welcome.core);
@@ -304,8 +311,8 @@ fn ask(
             address.set_port(base.saturating_add(core));
             connection = asked.connect(address, PATIENCE)?;
         }
-        match members::progress(&mut connection, order, PATIENCE) {
-            Ok(Some(progress)) if progress.groups > 0 => cores.push(progress),
+        match members::placed_progress(&mut connection, order, PATIENCE) {
+            Ok(Some(placed)) if placed.progress.groups > 0 => cores.push(placed),
             Ok(_) | Err(ClientError::Session(NO_ORDERS)) => break,
             Err(error) => return Err(error.into()),
         }

@@ -8,7 +8,7 @@ const PAGE: &str = include_str!("../../docs/statuses.md");
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Status {
     pub(crate) name: &'static str,
-    /// The kind of event: `accounts`, `transfers` or `credit limits`.
+    /// The kind of event: `accounts`, `transfers`, `credit limits` or `amendments`.
     pub(crate) of: String,
     pub(crate) number: u32,
     pub(crate) meaning: String,

@@ -1,7 +1,6 @@
 //! The tables that the ledger's subcommands print as text, as JSON or as CSV.
 //!
-//! A cell is a number, a time or one of Quorate's own words, and never a user's text. A spreadsheet
-//! therefore finds no formula in the CSV.
+//! A spreadsheet finds no formula in the CSV, and rounds none of its numbers.
 
 use std::fmt::{self, Display, Write};
 
@@ -24,6 +23,8 @@ pub(crate) enum Cell {
     Flags(&'static [&'static str], u16),
     /// A time as the module `moment` displays it.
     Time(String),
+    /// One line of text that a user has written, or that quotes one.
+    Text(String),
 }
 
 impl Cell {
@@ -44,9 +45,18 @@ impl Cell {
         matches!(self, Self::Number(_) | Self::Difference(..))
     }
 
-    /// Puts an apostrophe before a number that a spreadsheet would round, so that it stays text.
+    /// Puts an apostrophe before a number that a spreadsheet would round, and before a text that it could
+    /// take for anything else.
     fn to_csv(&self) -> String {
         let text = self.to_string();
+        if matches!(self, Self::Text(_)) && !text.is_empty() {
+            let apostrophe = if text.starts_with(char::is_alphabetic) {
+                ""
+            } else {
+                "'"
+            };
+            return format!("\"{apostrophe}{}\"", text.replace('"', "\"\""));
+        }
         match self.is_number() && text.trim_start_matches('-').len() > SPREADSHEET_DIGITS {
             true => format!("'{text}"),
             false => text,
@@ -65,7 +75,7 @@ impl Display for Cell {
             Self::Flags(all, bits) => {
                 f.write_str(&Vec::from_iter(flag_names(all, *bits)).join(" "))
             }
-            Self::Time(time) => f.write_str(time),
+            Self::Time(text) | Self::Text(text) => f.write_str(text),
         }
     }
 }
@@ -131,7 +141,7 @@ impl Table {
     pub(crate) fn to_text(&self) -> String {
         let column = |at: usize| self.rows().map(move |row| &row[at]);
         let layout = |at: usize| {
-            let widths = column(at).map(|cell| cell.to_string().len());
+            let widths = column(at).map(|cell| cell.to_string().chars().count());
             let width = widths.fold(self.columns[at].len(), usize::max);
             (width, column(at).any(Cell::is_number))
         };

@@ -25,6 +25,7 @@ pub(crate) mod members;
 pub(crate) mod proxy;
 pub(crate) mod reconcile;
 pub(crate) mod restore;
+pub(crate) mod rules;
 pub(crate) mod start;
 pub(crate) mod status;
 pub(crate) mod transactions;
@@ -49,11 +50,8 @@ pub(crate) fn run(verb: &Verb, format: Format) -> Result<Answer, Failure> {
         Verb::Transfer(arguments) => books::transfer::run(arguments, format),
         Verb::Statement(arguments) => books::statement::run(arguments, format),
         Verb::TrialBalance(arguments) => books::trial_balance::run(arguments, format),
-        _ if format == Format::Csv => {
-            let cause = "only account, transfer, statement and trial-balance print CSV";
-            let failure = Failure::new(&usage::COMMAND_LINE, cause, "--output or QUORATE_OUTPUT");
-            Err(failure.with_fix(vec!["give  --output text  or  --output json".to_owned()]))
-        }
+        Verb::Rules(arguments) => rules::run(arguments, format),
+        _ if format == Format::Csv => Err(prints_no_csv()),
         Verb::Balance(arguments) => balance::run(arguments, output),
         Verb::Bench(arguments) => bench::run(arguments, output),
         Verb::Cert(arguments) => cert::run(arguments, output),
@@ -83,4 +81,10 @@ pub(crate) fn run(verb: &Verb, format: Format) -> Result<Answer, Failure> {
         Verb::History(arguments) => history::run(arguments, output),
         Verb::Completion(arguments) => Ok(completion::run(arguments)),
     }
+}
+
+fn prints_no_csv() -> Failure {
+    let cause = "only account, transfer, statement and trial-balance print CSV, and try, report and log among the commands for rules";
+    let failure = Failure::new(&usage::COMMAND_LINE, cause, "--output or QUORATE_OUTPUT");
+    failure.with_fix(vec!["give  --output text  or  --output json".to_owned()])
 }

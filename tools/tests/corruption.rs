@@ -191,8 +191,11 @@ fn what_rotted_unseen_before_a_start_is_found_and_put_right_while_the_node_serve
     let applied = (0..folders.len()).map(|node| of_node(node, "applied"));
     let (applied, mut sent) = (applied.max().flatten(), BATCHES);
     until("every node has a state with chapters", || {
-        send(&mut admin, sent);
-        sent += 1;
+        // With more transfers, the horizon would pass the first chapter.
+        if sent < 3 * BATCHES {
+            send(&mut admin, sent);
+            sent += 1;
+        }
         all_have("image", applied)
     });
     nodes.kill();

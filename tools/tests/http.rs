@@ -1,7 +1,7 @@
 //! Tests the HTTP API on real nodes: its operations, its errors, its limits and its stream.
 
 pub(crate) mod client;
-mod roles;
+pub(crate) mod roles;
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -49,6 +49,7 @@ mod restarts;
 mod restored_regions;
 mod restoring;
 mod roles;
+mod rules;
 mod secrets;
 mod skipping;
 mod starved;

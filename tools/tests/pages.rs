@@ -118,7 +118,7 @@ fn commands_named_in_prose_exist_with_their_flags() {
                 continue;
             };
             let words: Vec<&str> = line.split(' ').collect();
-            let has_second = ["cold", "inspect"].contains(&words[0]);
+            let has_second = ["cold", "inspect", "rules"].contains(&words[0]);
             let is_verb = |word: &&&str| word.chars().all(|c| c.is_ascii_lowercase());
             let command = words.iter().take(1 + usize::from(has_second));
             let command: Vec<&str> = command.take_while(is_verb).copied().collect();
@@ -154,6 +154,8 @@ fn flags_named_in_prose_exist() {
         "reconcile",
         "transfer make",
         "transfer load",
+        "rules try",
+        "rules log",
     ];
     let flags_of = |verb: &str| flags(&Vec::from_iter(verb.split(' ')));
     let known: BTreeSet<String> = verbs.into_iter().flat_map(flags_of).collect();

@@ -3,6 +3,7 @@
 mod local_users;
 mod operations;
 mod parts;
+mod rights;
 
 use std::net::SocketAddr;
 use std::path::Path;

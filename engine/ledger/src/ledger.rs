@@ -16,6 +16,7 @@ mod marks;
 mod old_history;
 mod reads;
 mod recall;
+mod residency;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
@@ -303,8 +304,6 @@ impl Ledger {
             }
             Write::CreateTransfers(events) => self.create_transfers(events, time, reply),
             Write::SetCreditLimits(events) => self.run_each(events, time, reply, Books::set_limit),
-            Write::PutRules(_) | Write::AdoptRules(_) | Write::AmendAccounts(_)
-                if self.level() < RULES_LEVEL => {}
             Write::AmendAccounts(events) => self.run_each(events, time, reply, Books::amend),
             Write::PutRules(version) | Write::AdoptRules(version) => {
                 self.run_each(&[version], time, reply, |books, digest, version, at| {
@@ -370,6 +369,9 @@ impl Ledger {
     /// Applies a command whose payload has no name in it.
     fn apply_by(&mut self, caller: Option<Caller>, command: Command<'_>, reply: &mut Vec<u8>) {
         match Request::parse(command.operation, command.payload) {
+            Ok(Request::Write(
+                Write::PutRules(_) | Write::AdoptRules(_) | Write::AmendAccounts(_),
+            )) if self.level() < RULES_LEVEL => {}
             Ok(Request::Write(request)) => {
                 match caller {
                     _ if !self.must_name(command.operation) => {}
@@ -679,7 +681,7 @@ impl StateMachine for Ledger {
     }
 
     fn residency(&self) -> Option<&dyn Residency> {
-        self.books.rules.exists().then_some(&self.books.rules)
+        self.books.rules.exists().then_some(self)
     }
 
     fn level(&self) -> u8 {

@@ -6,6 +6,7 @@ pub(crate) mod account_state;
 pub(crate) mod buckets;
 pub(crate) mod freezing;
 pub(crate) mod gap;
+pub(crate) mod hints;
 pub mod id_index;
 pub(crate) mod id_map;
 pub(crate) mod id_runs;

@@ -3,6 +3,7 @@
 
 mod aged;
 mod reference;
+mod rules_model;
 mod script;
 mod twin;
 
@@ -26,6 +27,7 @@ mod marks;
 mod memory;
 mod periods;
 mod queries;
+mod rulings;
 mod slices;
 mod sparse;
 mod tables;

@@ -1,6 +1,7 @@
 //! Tests that the tables in `docs/ledger.md` list every operation, flag and status exactly once.
 
 use ledger::account::AccountFlags;
+use ledger::instruction::operation::{ADOPT_RULES, PUT_RULES};
 use ledger::ledger::Ledger;
 use ledger::limits::Limits;
 use ledger::operations::{OPERATIONS, Operation};
@@ -115,7 +116,9 @@ fn every_operation_stands_in_its_table() {
 fn a_row_decides_whether_an_operation_enters_the_log() {
     let mut ledger = Ledger::new(Limits::default()).expect("valid limits");
     ledger.raise(u8::MAX);
-    for number in 0..=u8::MAX {
+    // A version of the rules must be valid to be admitted, which `rulings.rs` tests.
+    let versions = [PUT_RULES, ADOPT_RULES];
+    for number in (0..=u8::MAX).filter(|number| !versions.contains(number)) {
         let admitted = |body: &[u8]| ledger.admit(number, body).ok();
         let bodies = [0, 8, 16, 32, 48, 64, 96, 128, 192].map(|bytes| {
             let mut body = vec![0; bytes];
@@ -129,7 +132,10 @@ fn a_row_decides_whether_an_operation_enters_the_log() {
             }
             body
         });
-        let found = bodies.iter().find_map(|body| admitted(body));
+        let found = bodies
+            .iter()
+            .find_map(|body| admitted(body))
+            .or_else(|| admitted(&[0; 16]));
         let expected = Operation::find(number).map(|row| match row.writes {
             true => Admission::Write,
             false => Admission::Read,

@@ -12,14 +12,16 @@
 
 use std::fmt;
 
+use crate::state_machine::StateMachine;
+
 /// The operation of a request that names its caller. No client may send it, and no state machine
-/// may use the number for anything else.
+/// that asks for names may use the number for anything else.
 pub const NAMED: u8 = 245;
 
 /// The maximum number of bytes that a name adds to a payload.
 pub const TRAILER_BYTES_MAX: usize = Caller::BYTES_MAX + 2;
 
-/// The name of whoever has sent a request, such as `client/cards`, `region/de` or `local`.
+/// The name of whoever has sent a request, such as `client/cards`, `peering` or `local`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Caller {
     bytes: [u8; Self::BYTES_MAX],
@@ -35,6 +37,9 @@ impl Caller {
 
     /// The transaction resolver of a node, which also carries versions of the rules to all groups.
     pub const RESOLVER: Self = Self::new("resolver").expect("it is a name");
+
+    /// The peering port of a node, which sends the requests of other regions.
+    pub const PEERING: Self = Self::new("peering").expect("it is a name");
 
     /// Returns the caller with this name, or `None` unless it has 1 to 54 visible ASCII characters.
     #[must_use]
@@ -77,6 +82,12 @@ impl Caller {
     pub fn name(&self, operation: u8, payload: &[u8]) -> Vec<u8> {
         [payload, self.as_str().as_bytes(), &[self.length, operation]].concat()
     }
+}
+
+/// Returns whether a request has no name although its state machine now needs one.
+#[inline]
+pub fn is_missing(machine: &impl StateMachine, operation: u8) -> bool {
+    operation != NAMED && machine.needs_caller(operation)
 }
 
 /// Returns a request's caller if it names one, and its own operation and payload. A malformed

@@ -4,9 +4,6 @@ use std::net::IpAddr;
 
 /// The places at which a group's data may be, and the most copies that its answers wait for.
 pub trait Residency {
-    /// Returns a number that rises whenever an answer of another method may have changed.
-    fn revision(&self) -> u64;
-
     /// Returns whether a node may receive the group's entries and files. `site` is empty if the node
     /// has not told it, and `address` is `None` if it is unknown.
     fn permits_node(&self, site: &str, address: Option<IpAddr>, has_keys: bool) -> bool;

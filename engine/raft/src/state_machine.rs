@@ -193,7 +193,9 @@ pub trait StateMachine {
     }
 
     /// Returns whether a request with this operation must name its caller; see [`crate::caller`]. The
-    /// result must depend only on the log, and never change back to false.
+    /// result must depend only on the log, and never change back to false. A state machine that may
+    /// ever need a name must always return true for [`crate::caller::NAMED`], so that no client can
+    /// name itself.
     ///
     /// Applying an entry that needs a name and has none must change nothing. Its client is told to
     /// send the request again.

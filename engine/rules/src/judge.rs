@@ -3,7 +3,10 @@
 //! - All matching rules apply, and the first in the file that refuses is reported.
 //! - The judge keeps no sums. Its caller says what a customer has used, and counts what has passed.
 
-#![expect(missing_docs, reason = "rkyv derives types whose named fields have none")]
+#![expect(
+    missing_docs,
+    reason = "rkyv derives types whose named fields have none"
+)]
 
 use std::sync::OnceLock;
 

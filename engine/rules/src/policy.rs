@@ -104,7 +104,7 @@ pub struct Conditions {
     pub credit_marks: Vec<String>,
     /// The amount is greater than this.
     pub amount_above: Option<u128>,
-    /// The transfer comes from one of these callers, such as `client/cards` or `region/de`.
+    /// The transfer comes from one of these callers, such as `client/cards` or `peering`.
     pub clients: Vec<String>,
 }
 

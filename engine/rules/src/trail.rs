@@ -5,7 +5,10 @@
 //! [`Entry`]. Its hash is the BLAKE3 hash of all these bytes. Whoever keeps the hash of one record
 //! can therefore tell whether any earlier record has been altered or removed.
 
-#![expect(missing_docs, reason = "rkyv derives types whose named fields have none")]
+#![expect(
+    missing_docs,
+    reason = "rkyv derives types whose named fields have none"
+)]
 
 use rkyv::rancor::Failure;
 use rkyv::{Archive, Deserialize, Serialize};

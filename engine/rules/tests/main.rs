@@ -1,1 +1,107 @@
+//! Tests the calendar and the residency. The ledger's tests compare the judge with a reference model.
 
+use jiff::Timestamp;
+use jiff::tz::{Offset, TimeZone};
+use rand_chacha::ChaCha8Rng;
+use rand_core::{RngCore, SeedableRng};
+use rules::calendar::{Calendar, Every};
+use rules::residency::{Network, Residency, Site};
+
+const SECOND: u64 = 1_000_000_000;
+
+#[test]
+fn periods_adjoin_and_begin_at_the_stated_local_time() {
+    let mut dice = ChaCha8Rng::seed_from_u64(1);
+    let mut below = |bound: u64| dice.next_u64() % bound;
+    for _ in 0..20_000 {
+        let mut calendar =
+            Calendar::new([Every::Day, Every::Month, Every::Year][below(3) as usize]);
+        if calendar.every != Every::Day {
+            calendar.day = 1 + below(28) as u8;
+        }
+        if calendar.every == Every::Year {
+            calendar.month = 1 + below(12) as u8;
+        }
+        (calendar.seconds, calendar.offset_seconds) =
+            (below(86_400) as u32, below(100_000) as i32 - 50_000);
+        assert!(calendar.is_sound(), "{calendar:?}");
+        let time = (1 << 60) + below(1 << 62);
+        let (period, zone) = (
+            calendar.period(time),
+            TimeZone::fixed(Offset::from_seconds(calendar.offset_seconds).expect("an offset")),
+        );
+        let next = calendar.period(period.end);
+        assert!(period.contains(time) && next.start == period.end && next.number > period.number);
+        assert_eq!(
+            [
+                calendar.period(period.start),
+                calendar.period(period.end - 1)
+            ],
+            [period; 2]
+        );
+        let local =
+            zone.to_datetime(Timestamp::from_nanosecond(period.start.into()).expect("a time"));
+        let seconds = local.time().duration_since(jiff::civil::Time::midnight());
+        assert_eq!(
+            seconds.as_nanos(),
+            i128::from(u64::from(calendar.seconds) * SECOND)
+        );
+        let (days, date) = (
+            (period.end - period.start) / (86_400 * SECOND),
+            (local.month() as u8, local.day() as u8),
+        );
+        assert!(match calendar.every {
+            Every::Day => days == 1,
+            Every::Month => (28..=31).contains(&days) && date.1 == calendar.day,
+            _ => (365..=366).contains(&days) && date == (calendar.month, calendar.day),
+        });
+    }
+}
+
+#[test]
+fn a_node_needs_a_listed_site_and_one_of_its_networks() {
+    let address = |text: &str| text.parse().ok();
+    let network = Network::new(address("10.1.2.3").expect("an address"), 16).expect("a network");
+    assert_eq!(network.to_string(), "10.1.0.0/16");
+    let mut residency = Residency::default();
+    assert!(residency.permits_node("", None));
+    residency.sites = Some(vec![
+        Site::new("Pune", vec![network]),
+        Site::new("Chennai", Vec::new()),
+    ]);
+    for (site, at, expected) in [
+        ("Pune", "10.1.255.1", true),
+        ("Pune", "::ffff:10.1.0.1", true),
+        ("Pune", "10.2.0.1", false),
+        ("Pune", "unknown", false),
+        ("Chennai", "unknown", true),
+        ("Virginia", "10.1.0.1", false),
+        ("", "10.1.0.1", false),
+    ] {
+        assert_eq!(
+            residency.permits_node(site, address(at)),
+            expected,
+            "{site} {at}"
+        );
+    }
+}
+
+#[test]
+fn a_store_needs_a_listed_path_and_region() {
+    let mut residency = Residency::default();
+    residency.stores = Some(vec!["s3://ledger-in/?region=ap-south-1".to_owned()]);
+    for (store, expected) in [
+        ("s3://ledger-in?region=ap-south-1", true),
+        ("s3://ledger-in/old?region=ap-south-1", true),
+        ("s3://ledger-india?region=ap-south-1", false),
+        ("s3://ledger-in/../us?region=ap-south-1", false),
+        ("s3://ledger-in?region=us-east-1", false),
+        ("s3://ledger-in", false),
+        (
+            "s3://ledger-in?region=ap-south-1&endpoint=https://example.com",
+            false,
+        ),
+    ] {
+        assert_eq!(residency.permits_store(store), expected, "{store}");
+    }
+}

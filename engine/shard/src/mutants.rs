@@ -71,6 +71,10 @@ pub enum Mutant {
     FreshForEver,
     /// A write is answered as soon as it commits, even if the client demanded more copies.
     CopiesNotAwaited,
+    /// A write is answered before it is at as many sites as a rule demands.
+    SitesNotAwaited,
+    /// A node at a forbidden site receives entries and files.
+    ResidencyIgnored,
     /// A leader changes the voters without checking that the nodes have caught up.
     EverybodyFit,
     /// Only the first leader of a group carries out membership changes.

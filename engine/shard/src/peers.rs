@@ -17,6 +17,7 @@ pub mod encryption;
 pub(crate) mod inquiry;
 pub mod packet;
 pub(crate) mod peer_fetch;
+pub mod placement;
 pub(crate) mod question;
 pub(crate) mod relay;
 pub(crate) mod round_trip;

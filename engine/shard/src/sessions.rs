@@ -24,6 +24,7 @@
 //!   events, because those clients know no status for a full table.
 //! - A request is not executed while the inner state machine says that its events must wait for
 //!   unfinished work. The client retries it later.
+//! - Once requests name their callers, a certificate's session serves no other client.
 //! - A group remembers at most [`SESSIONS_MAX`] sessions. A new session evicts the least recently
 //!   used one of the origin that has the most sessions.
 
@@ -35,9 +36,11 @@ pub mod table;
 use std::sync::Arc;
 
 use net::tigerbeetle::batches::{self, Batches};
+use raft::caller::{self, Caller, NAMED};
 use raft::ids::Index;
 use raft::levels::CERTIFIED_ORIGINS_LEVEL;
 use raft::old_history::{OldHistory, Recall};
+use raft::residency::Residency;
 use raft::sender::Sender;
 use raft::state_machine::QueryProgress;
 use raft::state_machine::{
@@ -148,6 +151,8 @@ pub struct Sessions<M> {
     table: Table,
     once: &'static [Once],
     restoring: Option<Restoring>,
+    /// True if the last entry has only repeated a reply.
+    has_repeated: bool,
 }
 
 impl<M: StateMachine> Sessions<M> {
@@ -160,6 +165,7 @@ impl<M: StateMachine> Sessions<M> {
             table: Table::new(SESSIONS_MAX, registers),
             once,
             restoring: None,
+            has_repeated: false,
         }
     }
 
@@ -201,6 +207,32 @@ impl<M: StateMachine> Sessions<M> {
         Some(told.map_or((once, &[], None), |(batches, origin)| {
             (once, batches, Some(origin.get()))
         }))
+    }
+
+    /// Returns a request's caller if it names one, and its own operation and payload.
+    fn split<'a>(&self, operation: u8, payload: &'a [u8]) -> (Option<Caller>, u8, &'a [u8]) {
+        match operation == NAMED && self.inner.needs_caller(NAMED) {
+            true => caller::split(operation, payload),
+            false => (None, operation, payload),
+        }
+    }
+
+    /// Acts as [`Self::once`] for a request that may name its caller.
+    fn named_once<'a>(
+        &self,
+        operation: u8,
+        payload: &'a [u8],
+    ) -> Option<(Once, &'a [u8], Option<u32>)> {
+        let (_, operation, payload) = self.split(operation, payload);
+        self.once(operation, payload)
+    }
+
+    /// Returns whether a request uses the session of another client's certificate. A keep-alive has
+    /// the request number 0, names nobody and executes nothing.
+    fn is_anothers(&self, caller: Option<Caller>, asker: Asker) -> bool {
+        let caller = caller.filter(|caller| caller.is_client() && asker.number as u32 != 0);
+        let known = || Some((caller?, self.table.session_of(asker.client)?));
+        known().is_some_and(|(caller, [.., origin])| origins::is_anothers(origin, &caller))
     }
 
     /// Returns whether this is a new request from a gateway's client for which a table has no
@@ -269,11 +301,17 @@ impl<M: StateMachine> Sessions<M> {
     fn carry_out(
         &mut self,
         (once, origin): (Once, Option<u32>),
-        asker: Asker,
+        (caller, asker): (Option<Caller>, Asker),
         command: Command<'_>,
         reply: &mut Vec<u8>,
     ) {
         let (session, request) = ((asker.number >> 32) as u32, asker.number as u32);
+        if caller.is_none() && self.inner.needs_caller(once.inner) {
+            return;
+        }
+        if self.is_anothers(caller, asker) {
+            return judge(reply, command, session, Outcome::NoSession);
+        }
         if self.has_to_wait((once, origin), asker, command.payload) {
             return write_verdict(reply, command, session, NO_ROOM);
         }
@@ -289,19 +327,28 @@ impl<M: StateMachine> Sessions<M> {
         match self.table.find(&asked, command.index.0) {
             Found::New(session) => {
                 let start = reply.len();
-                self.run(once, command, reply);
+                self.run(once, caller, command, reply);
                 judge(reply, command, session, Outcome::Done);
                 self.table
                     .keep(asker.client, request, command.index.0, &reply[start..]);
             }
-            Found::Repeated(kept) => reply.extend_from_slice(kept),
+            Found::Repeated(kept) => {
+                reply.extend_from_slice(kept);
+                self.has_repeated = request != 0;
+            }
             Found::Refused(outcome) => judge(reply, command, session, outcome),
         }
     }
 
     /// Applies each batch of a request as a separate command. A payload that is not a list of
     /// batches is ignored, since admission would have refused it.
-    fn run(&mut self, once: Once, command: Command<'_>, reply: &mut Vec<u8>) {
+    fn run(
+        &mut self,
+        once: Once,
+        caller: Option<Caller>,
+        command: Command<'_>,
+        reply: &mut Vec<u8>,
+    ) {
         let Ok(batches) = Batches::parse(command.payload, once.event_bytes) else {
             return;
         };
@@ -309,15 +356,15 @@ impl<M: StateMachine> Sessions<M> {
         let mut counts = Vec::with_capacity(batches.len());
         for payload in batches.iter() {
             let before = reply.len();
-            let operation = once.inner;
-            self.inner.apply(
-                Command {
-                    operation,
-                    payload,
-                    ..command
-                },
-                reply,
-            );
+            let command = Command {
+                operation: once.inner,
+                payload,
+                ..command
+            };
+            match caller {
+                Some(caller) => self.inner.apply_named(caller, command, reply),
+                None => self.inner.apply(command, reply),
+            }
             let results = (reply.len() - before) / once.result_bytes;
             counts.push(u16::try_from(results).expect("no batch has more results than events"));
         }
@@ -353,7 +400,7 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
                 Admission::Write,
             ),
             SESSION_OF => fits(payload.len() == size_of::<U128>(), Admission::Read),
-            _ => match self.once(operation, payload) {
+            _ => match self.named_once(operation, payload) {
                 None => self.inner.admit(operation, payload),
                 Some((once, payload, _)) => {
                     let batches = Batches::parse(payload, once.event_bytes)
@@ -373,7 +420,7 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
     }
 
     fn admit_for(&self, asker: Asker, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
-        match self.once(operation, payload) {
+        match self.named_once(operation, payload) {
             Some((once, batches, origin)) if self.has_to_wait((once, origin), asker, batches) => {
                 Err(Refusal::Full)
             }
@@ -416,15 +463,44 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
     }
 
     fn apply_for(&mut self, asker: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
+        let (caller, operation, payload) = self.split(command.operation, command.payload);
         if command.operation == REGISTER {
             self.register(asker, command, reply);
-        } else if let Some((once, payload, origin)) = self.once(command.operation, command.payload)
-        {
+        } else if let Some((once, payload, origin)) = self.once(operation, payload) {
             let command = Command { payload, ..command };
-            self.carry_out((once, origin), asker, command, reply);
+            self.carry_out((once, origin), (caller, asker), command, reply);
         } else {
             self.inner.apply_for(asker, command, reply);
         }
+    }
+
+    fn needs_caller(&self, operation: u8) -> bool {
+        let once = self.once(operation, &[]);
+        self.inner
+            .needs_caller(once.map_or(operation, |(once, ..)| once.inner))
+    }
+
+    fn apply_named(&mut self, caller: Caller, command: Command<'_>, reply: &mut Vec<u8>) {
+        let payload = &caller.name(command.operation, command.payload);
+        self.apply(
+            Command {
+                operation: NAMED,
+                payload,
+                ..command
+            },
+            reply,
+        );
+    }
+
+    fn take_sites(&mut self) -> u8 {
+        // Nothing says any more which rules the request has matched. Its own entry lies before this one.
+        let repeated = std::mem::take(&mut self.has_repeated).then(|| self.inner.residency());
+        let most = repeated.flatten().map_or(0, Residency::sites_max);
+        self.inner.take_sites().max(most)
+    }
+
+    fn residency(&self) -> Option<&dyn Residency> {
+        self.inner.residency()
     }
 
     fn assign_group(&mut self, group: u64, groups: u64) {
@@ -591,7 +667,7 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
     }
 
     fn recall(&mut self, operation: u8, payload: &[u8], progress: &mut QueryProgress) -> Recall {
-        let Some((once, batches, _)) = self.once(operation, payload) else {
+        let Some((once, batches, _)) = self.named_once(operation, payload) else {
             return self.inner.recall(operation, payload, progress);
         };
         let batches = Batches::parse(batches, once.event_bytes);

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use net::client::{ClientConnection, ClientError};
 use net::inspect::{InspectHead, Topic};
+use raft::caller::Caller;
 use serde::Deserialize;
 
 use crate::client::nanos;
@@ -57,6 +58,13 @@ pub(super) struct ClusterAnswer {
 }
 
 impl Discovery {
+    /// Returns the name in the certificate. A request with a node's certificate must state it, because it
+    /// would otherwise count as that of a gateway's local user.
+    #[must_use]
+    pub fn caller(&self) -> Option<Caller> {
+        Caller::new(&self.tls.as_ref()?.certificate().name.holder.to_string())
+    }
+
     /// Asks the nodes at `places` for the layout of their cluster. One node that answers is enough.
     /// `timeout` applies to connecting to a node, and again to its answer.
     ///

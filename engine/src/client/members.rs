@@ -13,8 +13,9 @@ use net::checksum::crc;
 use net::client::{ClientConnection, ClientError};
 use net::request::{ReplyHead, RequestHead, Status};
 pub use raft::target::{Sizes, Target, TargetError};
+pub use shard::peers::placement::Placement;
 use shard::shard::orders::{CORE, ORDER, order_body};
-pub use shard::shard::orders::{Node, Nodes, Progress};
+pub use shard::shard::orders::{Node, Nodes, Placed, Progress};
 
 use crate::config::error::EngineError;
 use crate::config::origin::Origin;
@@ -35,6 +36,18 @@ pub fn progress(
     order: Option<(u64, &Target)>,
     timeout: Duration,
 ) -> Result<Option<Progress>, ClientError> {
+    Ok(placed_progress(core, order, timeout)?.map(|placed| placed.progress))
+}
+
+/// Acts as [`progress`], and also returns the node's site, address, keys and object store.
+///
+/// # Errors
+/// Fails like [`progress`].
+pub fn placed_progress(
+    core: &mut ClientConnection,
+    order: Option<(u64, &Target)>,
+    timeout: Duration,
+) -> Result<Option<Placed>, ClientError> {
     let body = order.map(|(below, target)| order_body(below, target));
     let body = Bytes::from(body.unwrap_or_default());
     core.send(&head(ORDER), std::slice::from_ref(&body), crc(&body))?;

@@ -14,6 +14,7 @@ use raft::ids::{GroupId, NodeId};
 use serde_json::Value;
 use transaction::Ask;
 
+use super::members::{Placement, placed_progress};
 use super::search::OVERDUE_NS;
 use super::{ATTEMPT_MIN, Client, PAUSE_MAX, PAUSE_MIN, connect, left, nanos};
 use crate::config::clock::SystemClock;
@@ -77,6 +78,14 @@ impl Client {
             .pop()??;
         let leader = Some(NodeId(head.leader)).filter(|leader| leader.0 != 0);
         (head.status == Status::Ok).then_some((body, leader))
+    }
+
+    /// Returns what a node's core 0 says about its place.
+    pub(crate) fn placement_of(&mut self, node: NodeId) -> Option<Placement> {
+        let mut connection = self.take_connection((node, 0))?;
+        let placed = placed_progress(&mut connection, None, ATTEMPT_MIN).ok()??;
+        self.connections.insert((node, 0), connection);
+        Some(placed.placement)
     }
 
     /// Returns the status of a node's core 0, without its groups.
@@ -172,7 +181,12 @@ impl Client {
                 number: id,
             };
             connection
-                .queue(&head, &[ask.body.clone().into()], crc(&ask.body))
+                .queue_for(
+                    self.caller_name(),
+                    &head,
+                    &[ask.body.clone().into()],
+                    crc(&ask.body),
+                )
                 .ok()?;
         }
         connection.flush().ok().map(|()| connection)

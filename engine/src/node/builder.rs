@@ -39,12 +39,20 @@ pub struct NodeBuilder {
     /// The age of the backup, which the node's status shows.
     pub(crate) backup: Option<BackupAge>,
     pub(crate) old_history: OldHistoryOptions,
+    pub(super) location: String,
 }
 
 impl NodeBuilder {
     /// Replaces the default options.
     pub fn options(self, options: Options) -> Self {
         Self { options, ..self }
+    }
+
+    /// Names the site at which the node is. Rules say which sites are permitted, and at how many of them
+    /// a payment must be before it is answered.
+    pub fn location(self, site: &str) -> Self {
+        let location = site.to_owned();
+        Self { location, ..self }
     }
 
     /// Overrides addresses that have changed since the folder was formatted.
@@ -88,6 +96,7 @@ impl NodeBuilder {
     ) -> Result<Node, EngineError> {
         let all = self.with_cold_keys()?;
         let (dir, options, monitor) = (&all.dir, &all.options, all.monitor.as_ref());
+        let location = all.location;
         let (security, cold_keys, old_history) = (all.security, all.cold_keys, all.old_history);
         let (addresses, losses, backup) = (all.addresses, all.losses, all.backup);
         let failed = |source| EngineError::Start { core: 0, source };
@@ -124,6 +133,7 @@ impl NodeBuilder {
             old_bytes_max: old_history.disk_bytes_max,
             keys: keys.clone(),
             encryption: encryption.clone(),
+            location: location.clone(),
             node: folder.node(),
             core,
             layout: folder.layout().clone(),

@@ -64,6 +64,8 @@ pub(crate) struct Host<F> {
     /// The keys that encrypt the log and the archive files, if encryption is on.
     pub(crate) keys: Option<FolderKeys>,
     pub(crate) encryption: NodeEncryption,
+    /// The name of the node's site, or an empty string.
+    pub(crate) location: String,
     /// The thread that uploads sealed segments to the object store.
     pub(crate) offload_thread: Option<OffloadThread>,
     /// The bytes of old history that may stay on the node's disk once the store has them.
@@ -379,6 +381,12 @@ where
         shard.take_incidents(|incident| report(incident, &self.notices, &self.gateway));
         shard.hold_level(self.level);
         shard.set_encryption(self.encryption.of_core(core));
+        let store = self
+            .options
+            .history
+            .as_ref()
+            .and_then(|history| history.cold.as_ref());
+        shard.set_placement(&self.location, store.map(|store| store.address.as_str()));
         shard.share_time(self.newest_time);
         let origin = self.origin.map(Origin::line).unwrap_or_default();
         shard.set_founding(origin + &self.founding.to_toml());

@@ -83,6 +83,12 @@ impl ServerBuilder {
         self
     }
 
+    /// Names the site at which the node is; see [`NodeBuilder::location`].
+    pub fn location(mut self, site: &str) -> Self {
+        self.node = self.node.location(site);
+        self
+    }
+
     /// Declares that the disk is new, or accepts the loss of halted groups. The declaration holds
     /// for the first start only, and not for files that are lost while the server runs.
     pub fn losses(mut self, losses: Losses) -> Self {

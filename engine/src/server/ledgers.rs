@@ -61,6 +61,7 @@ impl Memory {
         move |group| {
             let mut ledger = Ledger::new(limits).expect("the limits are within `ROWS_MAX`");
             ledger.grow_to(growth);
+            ledger.belong_to(layout.cluster);
             ledger.read_through(caches[usize::from(layout.core_of(group))].clone());
             if let Some(source) = &self.accounts {
                 ledger.draw_accounts_from(Arc::clone(source));

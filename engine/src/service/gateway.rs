@@ -22,6 +22,7 @@
 pub mod client_connections;
 pub mod coordinator;
 pub mod counters;
+pub(crate) mod delegates;
 pub mod limits;
 pub mod once;
 pub mod origins;

@@ -44,6 +44,7 @@ use ledger::transfer::Transfer;
 use net::client::ClientError;
 use net::tigerbeetle::message::Reason;
 use net::tigerbeetle::operation::Shape;
+use raft::caller::Caller;
 use zerocopy::{Immutable, IntoBytes};
 
 use crate::client::discovery::Discovery;
@@ -102,6 +103,7 @@ pub struct LedgerClient {
     /// The discovered cluster, to which further workers connect. It is `None` if the client uses
     /// gateways.
     cluster: Option<Arc<Discovery>>,
+    caller: Option<Caller>,
 }
 
 impl LedgerClient {
@@ -166,7 +168,16 @@ impl LedgerClient {
             reader: Arc::clone(&worker),
             worker,
             cluster: Some(Arc::new(discovery)),
+            caller: None,
         })
+    }
+
+    /// Returns a client with the same connections whose calls are those of a caller, so that its rights
+    /// apply. A cluster with TLS accepts that only with a node's certificate, as
+    /// [`Server::client`](crate::Server::client) has it, and a gateway only within its own process.
+    #[must_use]
+    pub fn acting_for(self, caller: Option<Caller>) -> Self {
+        Self { caller, ..self }
     }
 
     /// Returns how many more bytes of events can be queued before calls return `Busy`.
@@ -330,7 +341,8 @@ impl LedgerClient {
         if elements.len() > events_max(operation, shape) {
             return Err(LedgerClientError::TooMuch);
         }
-        let (ask, pending) = Ask::new(operation, elements.as_bytes().to_vec());
+        let (mut ask, pending) = Ask::new(operation, elements.as_bytes().to_vec());
+        ask.caller = self.caller;
         match Operation::find(operation).is_some_and(|row| row.writes) {
             true => self.worker.take(ask)?,
             false => self.reader.take(ask)?,

@@ -42,6 +42,12 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// The time after which requests to groups are given up.
 const PATIENCE: Duration = Duration::from_secs(5);
 
+const MARKS: Ask = Ask {
+    group: 0,
+    operation: GET_MARKS,
+    body: Vec::new(),
+};
+
 /// Everything that the thread needs.
 pub(crate) struct Moments {
     pub(crate) layout: Layout,
@@ -99,8 +105,12 @@ impl Moments {
                     self.age.heard(leader, status.as_ref(), SystemClock.now());
                 }
                 Ok(_) => {
-                    if let Err(error) = self.lead(&mut client, stop) {
-                        self.age.hindered(&Obstacle::Store(error.to_string()));
+                    let led = self.check_store(&mut client).and_then(|()| {
+                        let led = self.lead(&mut client, stop);
+                        led.map_err(|error| Obstacle::Store(error.to_string()))
+                    });
+                    if let Err(obstacle) = led {
+                        self.age.hindered(&obstacle);
                     }
                 }
             }
@@ -112,19 +122,15 @@ impl Moments {
 
     fn client(&self) -> Client {
         let identity = u128::from(SystemClock.wall()) << 64 | u128::from(self.node.0);
-        let client = Client::new(self.layout.clone(), identity);
+        let mut client = Client::new(self.layout.clone(), identity);
+        client.set_patience(PATIENCE);
         self.tls.iter().cloned().fold(client, Client::with_tls)
     }
 
     /// Returns the leader of group 0 as this node knows it, if the group is at the backup's level.
     fn leader(&self, client: &mut Client) -> Result<NodeId, Obstacle> {
-        let ask = Ask {
-            group: 0,
-            operation: GET_MARKS,
-            body: Vec::new(),
-        };
         let (reply, leader) = client
-            .read_with_leader(self.node, &ask)
+            .read_with_leader(self.node, &MARKS)
             .ok_or(Obstacle::Silent(0))?;
         let leader = leader.ok_or(Obstacle::Silent(0))?;
         match Marks::read_from_bytes(&reply) {
@@ -133,7 +139,20 @@ impl Moments {
         }
     }
 
-    /// Makes moments until the node stops, or another node leads group 0.
+    /// Fails unless this node may write into its store.
+    fn check_store(&self, client: &mut Client) -> Result<(), Obstacle> {
+        // After a linearizable read, a new leader has applied every version of the rules.
+        let is_current = client.request_all(&[MARKS]).pop().flatten().is_some();
+        match client.placement_of(self.node).filter(|_| is_current) {
+            Some(placement) if placement.withholds_uploads => Err(Obstacle::Store(
+                "the rules do not list it, or this node lacks the keys of the others".to_owned(),
+            )),
+            Some(_) => Ok(()),
+            None => Err(Obstacle::Silent(0)),
+        }
+    }
+
+    /// Makes moments until the node stops, another node leads group 0, or the store is forbidden.
     fn lead(&self, client: &mut Client, stop: &AtomicBool) -> io::Result<()> {
         let (mut runner, groups) = (self.open_store()?, Groups::default());
         let (store, (asks, answers)) = (runner.store(), self.start_asking()?);
@@ -156,7 +175,9 @@ impl Moments {
         while !stop.load(Ordering::Acquire) {
             if SystemClock.now().0 >= look_at {
                 // A busy core may miss one question, and that must not end the maker.
-                if self.leader(client).is_ok_and(|leader| leader != self.node) {
+                if self.leader(client).is_ok_and(|leader| leader != self.node)
+                    || (client.placement_of(self.node)).is_some_and(|own| own.withholds_uploads)
+                {
                     break;
                 }
                 look_at = SystemClock.now().0 + LOOK_EVERY.as_nanos() as u64;
@@ -209,7 +230,6 @@ impl Moments {
     fn start_asking(&self) -> io::Result<(Sender<Requests>, Receiver<Answers>)> {
         let ((asks, inbox), (outbox, answers)) = (channel::<Requests>(), channel());
         let (mut client, maker) = (self.client(), thread::current());
-        client.set_patience(PATIENCE);
         let serve = move || {
             while let Ok(first) = inbox.recv() {
                 let all = first.into_iter().chain(inbox.try_iter().flatten());

@@ -10,7 +10,8 @@
 //! - The resolver is an ordinary client without durable state, and ends with its node.
 //! - For a cross-region transaction, it gets the outcome from the originating region or from the
 //!   decision cluster.
-//! - In a region, a second thread checks the payments with other regions.
+//! - With several groups, another thread carries new versions of the rules to all of them.
+//! - In a region, another thread checks the payments with other regions.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,9 +22,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ledger::instruction::operation;
+use raft::caller::Caller;
 use raft::ids::{GroupId, NodeId};
 use shard::shard::unfinished::UNFINISHED;
 use transaction::resolver::{Home, PATIENCE_NS, Resolver};
+use transaction::versions::VersionCarrier;
 use transaction::{Ask, address};
 use zerocopy::FromBytes;
 use zerocopy::little_endian::U64;
@@ -93,6 +96,7 @@ impl TransactionResolver {
                 client = client.with_tls(tls.clone());
             }
             client.set_patience(PATIENCE);
+            client.act_for(Some(Caller::RESOLVER));
             client
         };
         let mut resolver = Self {
@@ -108,6 +112,12 @@ impl TransactionResolver {
             next: BTreeMap::new(),
         };
         resolver.repeat("transactions", EVERY, move |stop| asker.round(stop))?;
+        if layout.groups > 1 {
+            let (mut carrier, mut client) = (VersionCarrier::new(layout.groups), client());
+            resolver.repeat("rules", EVERY, move |stop| {
+                _ = carry_versions(&mut carrier, (&mut client, node), stop)
+            })?;
+        }
         if let Some(region) = region {
             let mut watch = Watch::new(region, layout, node, client());
             resolver.repeat("region-watch", WATCH_EVERY, move |_| watch.round())?;
@@ -166,6 +176,28 @@ pub(crate) fn unfinished(
         groups.extend((pairs.iter()).map(|[group, time]| (GroupId(group.get()), time.get())));
     }
     groups
+}
+
+/// Runs one round of the carrier. A missing or invalid answer ends it, and returns `None`.
+fn carry_versions(
+    carrier: &mut VersionCarrier,
+    (client, node): (&mut Client, NodeId),
+    stop: &AtomicBool,
+) -> Option<()> {
+    let first = carrier.begin();
+    let mut answer = client
+        .read_local(node, GroupId(0), first.operation, first.body)
+        .ok()?;
+    while let Some(ask) = carrier
+        .answered(&answer)
+        .ok()?
+        .filter(|_| !stop.load(Ordering::Acquire))
+    {
+        answer = client
+            .request(GroupId(ask.group), ask.operation, ask.body)
+            .ok()?;
+    }
+    Some(())
 }
 
 /// Sends the requests of one node's resolver rounds.

@@ -12,16 +12,20 @@
 //! - Transaction numbers can be guessed, so knowing a number grants no rights.
 //! - Nobody may reserve, post or void a transaction of a cluster that has a successor. A surviving
 //!   node of that cluster has the region's certificate, but only numbers of the old cluster.
+//! - The answer to a question about the state does not say why a transaction has failed.
 //! - A refused request never reaches a group. It gets an answer in the same format as a ledger's.
 
 use ledger::instruction::operation;
 use ledger::status::CreateTransferStatus;
-use ledger::transaction::{Answer, Context, Reserve, Resolve, State, TELL, reserves, resolves};
+use ledger::transaction::{
+    Answer, CONCEALED, Context, Reserve, Resolve, State, TELL, reserves, resolves,
+};
 use ledger::transfer::Transfer;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::mutants::{Mutant, is_planted};
 use crate::regions::{Region, Regions};
+use crate::running::is_confidential;
 use crate::{address, decisions};
 
 /// The ids that a transaction derives from its number for its own rows are multiples of this value.
@@ -108,6 +112,7 @@ impl Border<'_> {
             let head = Reserve {
                 // Other regions must not advance the clock of this one.
                 after: 0.into(),
+                events: (events.len() as u32).into(),
                 ..head.with_context(allowed_context(from, &head.context()))
             };
             return Verdict::Passes([head.as_bytes(), events.as_bytes()].concat());
@@ -241,6 +246,14 @@ pub fn reply(verdicts: &[Verdict], answers: &mut &[u8], decides: bool) -> Vec<u8
             }
             (Verdict::Passes(_), Err(_)) => break,
         };
+        // Any region may ask for a state, and the group that has the failed event knows the cause anyway.
+        let is_question =
+            |passed: &[u8]| Resolve::ref_from_bytes(passed).is_ok_and(|one| one.posts == TELL);
+        if is_confidential(answer.status.get())
+            && matches!(verdict, Verdict::Passes(passed) if is_question(passed))
+        {
+            (answer.event, answer.status) = (0.into(), CONCEALED.into());
+        }
         // A resolver treats "unknown" as final and voids. At a decision cluster the transaction may
         // still arrive, so the answer becomes "busy".
         if decides

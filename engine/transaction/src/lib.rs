@@ -41,6 +41,7 @@ mod round;
 mod running;
 pub mod sequence;
 pub mod syntax;
+pub mod versions;
 pub mod waves;
 
 use ledger::transaction::{Answer, Resolve, State};

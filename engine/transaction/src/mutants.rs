@@ -48,6 +48,8 @@ pub enum Mutant {
     SuccessorDecides,
     /// A chain may overtake an earlier chain of its request that has to wait.
     ChainsOvertake,
+    /// Other regions learn why a chain has failed.
+    CauseTravels,
     /// A deciding group posts at once, even before the earlier chains of the request.
     PostsOutOfOrder,
     /// A coordinator lets resolvers void the intents of a long request.

@@ -2,7 +2,7 @@
 //! answer.
 
 use ledger::status::CreateTransferStatus;
-use ledger::transaction::{Answer, NUMBER_TAKEN, State};
+use ledger::transaction::{Answer, CONCEALED, NUMBER_TAKEN, State};
 
 use crate::address;
 use crate::carrier::Across;
@@ -17,6 +17,8 @@ pub(crate) struct Part {
     /// The indexes of this group's events in the chain. The list is empty for a group that only
     /// records the decision.
     pub(crate) places: Vec<usize>,
+    /// The indexes of the events in other regions, if this group is the gate and judges them.
+    pub(crate) outgoing: Vec<usize>,
     /// True if the group is in a remote region.
     pub(crate) is_abroad: bool,
     /// True if this coordinator leaves the group to others, because the group recorded a different
@@ -35,6 +37,7 @@ impl Part {
         Self {
             group,
             places,
+            outgoing: Vec::new(),
             is_abroad: across.is_some_and(|across| address::cluster(group) != across.home),
             is_left: false,
             is_held: false,
@@ -79,9 +82,13 @@ impl Part {
     }
 
     /// Returns the index in the chain of the event that an answer blames, which counts only the
-    /// group's own events.
+    /// events that the group has received.
     pub(crate) fn blamed(&self, answer: &Answer) -> usize {
-        let place = self.places.get(answer.event.get() as usize);
+        let place = self
+            .places
+            .iter()
+            .chain(&self.outgoing)
+            .nth(answer.event.get() as usize);
         place.copied().unwrap_or(self.first_place())
     }
 
@@ -102,6 +109,7 @@ impl Part {
         let is_known = CreateTransferStatus::from_number(status).is_some() && status < OURS;
         match status {
             NUMBER_TAKEN | RESTARTED => RESTARTED,
+            CONCEALED => GIVEN_UP,
             _ if self.is_abroad && !is_known => GIVEN_UP,
             _ => status,
         }

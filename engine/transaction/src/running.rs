@@ -17,7 +17,7 @@ mod order;
 mod questions;
 
 use ledger::status::{CreateResult, CreateTransferStatus};
-use ledger::transaction::{Answer, HELD, State};
+use ledger::transaction::{Answer, CONCEALED, HELD, State};
 use ledger::transfer::Transfer;
 
 pub(crate) use self::order::Order;
@@ -46,6 +46,12 @@ pub(crate) const RESTARTED: u32 = 1103;
 /// The status of a chain that posts or voids an expired pending transfer. Clients see it as
 /// `pending_transfer_expired`, but the records must tell it from [`GIVEN_UP`].
 pub(crate) const EXPIRED_PENDING: u32 = 1105;
+
+/// Returns whether a status says something about a customer, so that only the regions of the client and
+/// of the failed event may learn it.
+pub(crate) fn is_confidential(status: u32) -> bool {
+    ![0, GIVEN_UP, RESTARTED].contains(&status) && !is_planted(Mutant::CauseTravels)
+}
 
 /// The phase of the two-phase commit that an attempt is in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -477,7 +483,7 @@ impl Running {
         let reasons = self.parts.iter().enumerate().filter_map(|(at, part)| {
             let answer = part.answer?;
             let event = answer.event.get() as usize;
-            match part.state()? {
+            let reason = match part.state()? {
                 State::Refused => Some((part.blamed(&answer), part.status())),
                 // A remote region that does not decide may blame only its own events.
                 State::Void
@@ -487,9 +493,11 @@ impl Running {
                 }
                 State::Void => Some((event, part.status())),
                 _ => None,
-            }
+            };
+            // A concealed cause is known at home, so it counts only if no other group has reported one.
+            Some((answer.status == CONCEALED, reason?))
         });
-        let (event, status) = reasons.min()?;
+        let (_, (event, status)) = reasons.min()?;
         Some((event.min(self.events.len() - 1), status))
     }
 

@@ -7,6 +7,9 @@ use std::time::Duration;
 
 use jiff::{Span, SpanRelativeTo};
 
+/// The quotation marks that word processors put in place of straight ones.
+pub const CURLY_QUOTES: [char; 5] = ['\u{201c}', '\u{201d}', '\u{201e}', '\u{2018}', '\u{2019}'];
+
 /// No duration needs more bytes. The limit also bounds the recursion over fractions.
 const DURATION_BYTES_MAX: usize = 128;
 

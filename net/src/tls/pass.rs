@@ -69,7 +69,8 @@ impl Pass {
             (Kind::INSPECT, Holder::Region(_)) => false,
             (Kind::INSPECT, _) => true,
             _ => {
-                let head = RequestHead::decode(&frame.head).map_err(malformed)?;
+                let (head, _name) = RequestHead::split_name(&frame.head);
+                let head = RequestHead::decode(head).map_err(malformed)?;
                 let is_report = head.group == CORE && frame.bulk.is_empty();
                 is_report && matches!(self.holder, Holder::Auditor(_))
                     || (self.allows)(&self.holder, head.operation)

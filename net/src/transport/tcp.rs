@@ -483,6 +483,10 @@ impl AsRawFd for TcpTransport {
 }
 
 impl Transport for TcpTransport {
+    fn remote_address(&self, connection: ConnectionId) -> Option<std::net::IpAddr> {
+        self.endpoint.remote_address(connection)
+    }
+
     fn holder(&self, connection: ConnectionId) -> Option<Holder> {
         Self::holder(self, connection)
     }

@@ -46,6 +46,7 @@ pub(crate) async fn serve(
     };
     let after: Position = after.map(parse).transpose()?.unwrap_or_default();
     let (groups, options) = (handler.clients.layout.groups, parameters.options);
+    let holder = caller.holder()?;
     // The thread notices through this channel that the request has gone.
     let (begun, has_begun) = oneshot::channel();
     if !header(request, "accept").is_some_and(|accepted| accepted.contains(EVENTS)) {
@@ -57,7 +58,7 @@ pub(crate) async fn serve(
         let may_wait = move || SystemClock.now() < until && !begun.is_closed();
         let read = move |client: &mut Client| page(client, stream, limit, may_wait);
         return blocking(move || {
-            let text = handler.clients.with_groups(PATIENCE, read);
+            let text = handler.clients.with_groups(holder, PATIENCE, read);
             Ok(response::json(text.map_err(problem)?, share))
         })
         .await;
@@ -66,7 +67,7 @@ pub(crate) async fn serve(
     let (chunks, events) = mpsc::channel(1);
     tokio::task::spawn_blocking(move || {
         let work = |client: &mut Client| follow(client, stream, &caller, begun, &chunks);
-        handler.clients.with_groups(PATIENCE, work);
+        handler.clients.with_groups(holder, PATIENCE, work);
         drop(share);
     });
     has_begun.await.map_err(unavailable)??;

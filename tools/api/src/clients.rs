@@ -17,13 +17,15 @@ use engine::region::Region;
 use engine::security::Security;
 use engine::tls::Tls;
 use engine::{
-    Client, Durability, Freshness, Layout, LedgerClient, LedgerClientError, Pending, Server,
+    Caller, Client, ClientError, Durability, Freshness, Holder, Layout, LedgerClient,
+    LedgerClientError, Pending, Server,
 };
 use net::demand::Demand;
+use net::request::Status;
 use tokio::sync::OnceCell;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::problem::{IMPOSSIBLE, Problem, UNAVAILABLE};
+use crate::problem::{FORBIDDEN, IMPOSSIBLE, Problem, UNAVAILABLE};
 
 /// The bounds on staleness that have a client, in milliseconds. A request gets the next stricter one.
 const STALENESS_STEPS: [u32; 4] = [10, 100, 1_000, 10_000];
@@ -69,6 +71,21 @@ pub(crate) fn unavailable(cause: impl ToString) -> Problem {
     UNAVAILABLE.because(format!(
         "{cause}; `quorate status` shows the state of the cluster"
     ))
+}
+
+/// Returns the problem of a read of one group that has failed.
+pub(crate) fn unread(error: ClientError) -> Problem {
+    match error {
+        ClientError::Refused(Status::UnknownOperation) => FORBIDDEN
+            .because("this needs the right to read all ledgers, or a higher level of the cluster"),
+        error => unavailable(error),
+    }
+}
+
+/// Returns the name under which the rules know the holder of a certificate.
+pub(crate) fn caller_of(holder: Option<Holder>) -> Option<Caller> {
+    holder
+        .map(|holder| Caller::new(&holder.to_string()).expect("a certificate's name is a caller's"))
 }
 
 /// Runs a function that blocks on another thread.
@@ -214,9 +231,11 @@ impl Clients {
             .cloned()
     }
 
-    /// Lends out a blocking client of single groups, whose requests have this timeout.
+    /// Lends out a blocking client of single groups, whose requests have this timeout and the
+    /// holder's rights.
     pub(crate) fn with_groups<T>(
         &self,
+        holder: Option<Holder>,
         timeout: Duration,
         work: impl FnOnce(&mut Client) -> T,
     ) -> T {
@@ -226,6 +245,7 @@ impl Clients {
             self.tls.iter().cloned().fold(client, Client::with_tls)
         });
         client.set_patience(timeout);
+        client.act_for(caller_of(holder));
         let outcome = work(&mut client);
         lock(&self.idle).push(client);
         outcome

@@ -77,6 +77,7 @@ pub(crate) fn parameters(
 fn expected(field: &Field) -> String {
     let (low, high) = field.bounds();
     match field.kind {
+        Kind::Choice(names) => format!("one of {}", names.join(", ")),
         Kind::Flags(names) => format!("a list of names out of {}", names.join(", ")),
         Kind::Switch(_) => "true or false".to_owned(),
         _ if !field.is_wide() => format!("a whole number from {low} to {high}, without quotes"),
@@ -199,7 +200,14 @@ impl<'de> Visitor<'de> for Object<'_> {
             if given >> at & 1 == 1 {
                 return Err(Error::custom("the field is repeated"));
             }
-            field.set(bytes, members.next_value_seed(Value(field))?);
+            match field.kind {
+                Kind::Text => field.set_text(bytes, &members.next_value::<String>()?),
+                Kind::Choice(names) => field.set(
+                    bytes,
+                    members.next_value_seed(OneOf(names.iter().copied()))? as u128 + 1,
+                ),
+                _ => field.set(bytes, members.next_value_seed(Value(field))?),
+            }
             given |= 1 << at;
             place.set((index, None));
         }

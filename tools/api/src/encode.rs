@@ -44,7 +44,11 @@ fn number(out: &mut Vec<u8>, value: u128, is_string: bool) {
 }
 
 fn value(out: &mut Vec<u8>, field: &Field, bytes: &[u8]) {
+    if matches!(field.kind, Kind::Text) {
+        return serde_json::to_writer(out, field.text(bytes)).expect("memory takes any write");
+    }
     match (field.kind, field.get(bytes)) {
+        (Kind::Choice(names), number) => word(out, names[number as usize - 1]),
         (Kind::Flags(names), bits) => joined(out, b"[]", flag_names(names, bits as u16), word),
         (Kind::Switch(bit), bits) if bits as u32 & bit == 0 => out.extend_from_slice(b"false"),
         (Kind::Switch(_), _) => out.extend_from_slice(b"true"),

@@ -10,13 +10,13 @@ use http_body_util::BodyExt;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{ALLOW, CONTENT_TYPE, EXPECT, HOST, HeaderValue, ORIGIN};
 use hyper::http::request::Parts;
-use ledger::instruction::operation::LOOKUP_TRANSFERS;
+use ledger::instruction::operation::{AMEND_ACCOUNTS, LOOKUP_TRANSFERS};
 use net::tls::name::Holder;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::budget::{Budget, Share};
 use crate::changes;
-use crate::clients::{Class, Clients, blocking, call, unavailable};
+use crate::clients::{Class, Clients, blocking, call, caller_of, unavailable, unread};
 use crate::decode::{self, Parameters};
 use crate::limits::*;
 use crate::listener::Caller;
@@ -24,7 +24,7 @@ use crate::problem::*;
 use crate::records::{FROM_LEADERS, Options, Record};
 use crate::response::{self, Body, JSON, Response};
 use crate::routes::{Form, ROUTES, Route, Statuses};
-use crate::{encode, openapi};
+use crate::{encode, openapi, rules};
 
 const DESCRIPTION_PATH: &str = "/openapi.json";
 
@@ -103,7 +103,7 @@ impl Handler {
         };
         check_rights(holder, route)?;
         let parameters = decode::parameters(route, variable, request.uri.query().unwrap_or(""))?;
-        let (options, patience) = (parameters.options, patience(&parameters.options));
+        let patience = patience(&parameters.options);
         let mut admitted = Admitted {
             route,
             parameters,
@@ -113,7 +113,12 @@ impl Handler {
         match &route.form {
             Form::Write(event, statuses) => {
                 let events = admitted.receive(&self.writes, event, request, body).await?;
-                self.write(&admitted, (event, statuses), events).await
+                match route.operation {
+                    AMEND_ACCOUNTS => {
+                        blocking(move || self.amend(&admitted, (event, statuses), &events)).await
+                    }
+                    _ => self.write(&admitted, (event, statuses), events).await,
+                }
             }
             Form::Lookup(key, row) => {
                 let keys = admitted.receive(&self.reads, key, request, body).await?;
@@ -128,9 +133,15 @@ impl Handler {
             }
             Form::Group(record) => {
                 let share = self.group_reads.take(holder, 1)?;
-                let group = GroupId(options.group.get().into());
-                blocking(move || self.read_group((group, route.operation), record, patience, share))
-                    .await
+                blocking(move || self.read_group(&admitted, record, share)).await
+            }
+            Form::Refusals(key) => {
+                let share = self.group_reads.take(holder, 1)?;
+                let id = key.fields[0].get(&admitted.parameters.record);
+                let explain = move |client: &mut engine::Client| rules::explain(client, id);
+                let text =
+                    blocking(move || self.clients.with_groups(holder, patience, explain)).await?;
+                Ok(response::json([&text[..], b"\n"].concat(), share))
             }
             Form::Changes => {
                 let share = self.group_reads.take(holder, 1)?;
@@ -185,6 +196,7 @@ impl Handler {
         let client: LedgerClient = timeout_at(admitted.deadline, client)
             .await
             .map_err(late)??;
+        let client = client.acting_for(caller_of(admitted.holder));
         let reply = call(&client, admitted.route.operation, &events).map_err(unsent)?;
         // A write cannot be withdrawn, so it keeps its share even if its sender stops waiting.
         let task = tokio::spawn(async { (reply.await, share) });
@@ -201,10 +213,28 @@ impl Handler {
             Ok(Ok((Err(error), _))) => error.to_string(),
             Ok(Err(_)) | Err(_) => "the cluster has not answered in time".to_owned(),
         };
-        Err(OUTCOME_UNKNOWN.because(format!(
-            "{cause}, and the write may still happen; send the same request with the same ids to \
-             any node, which executes it at most once"
-        )))
+        Err(outcome_unknown(&cause))
+    }
+
+    /// Sends amendments of accounts, and blocks meanwhile.
+    fn amend(
+        &self,
+        admitted: &Admitted,
+        (event, statuses): (&Record, &Statuses),
+        events: &[u8],
+    ) -> Result<Response, Problem> {
+        let _thread = self.group_reads.take(admitted.holder, 1)?;
+        let share = admitted.reserve(&self.writes, events.len() / event.bytes)?;
+        let patience = patience(&admitted.parameters.options);
+        let results = self
+            .clients
+            .with_groups(admitted.holder, patience, |client| {
+                rules::amend(client, events)
+            })?;
+        let mut text = Vec::new();
+        encode::results(&mut text, (event, statuses), events, &results);
+        text.push(b'\n');
+        Ok(response::json(text, share))
     }
 
     /// Executes a lookup or a query that returns at most `rows` rows.
@@ -225,6 +255,7 @@ impl Handler {
             FROM_LEADERS => self.clients.plain(class),
             ms => self.clients.fresh(class, ms)?,
         };
+        let client = client.acting_for(caller_of(admitted.holder));
         let reply = call(&client, route.operation, &admitted.parameters.record).map_err(unsent)?;
         let found = timeout_at(admitted.deadline, reply).await.map_err(late)?;
         let found = found.map_err(unavailable)?;
@@ -254,11 +285,12 @@ impl Handler {
     /// Executes a read of one group, and blocks meanwhile.
     fn read_group(
         &self,
-        (group, operation): (GroupId, u8),
+        admitted: &Admitted,
         record: &Record,
-        patience: Duration,
         share: Share,
     ) -> Result<Response, Problem> {
+        let (options, operation) = (&admitted.parameters.options, admitted.route.operation);
+        let group = GroupId(options.group.get().into());
         let last = self.clients.layout.groups - 1;
         if group.0 > last {
             return Err(NOT_FOUND.because(format!("the cluster has the groups 0 to {last}")));
@@ -266,8 +298,8 @@ impl Handler {
         let ask = |client: &mut engine::Client| client.request(group, operation, Bytes::new());
         let reply = self
             .clients
-            .with_groups(patience, ask)
-            .map_err(unavailable)?;
+            .with_groups(admitted.holder, patience(options), ask)
+            .map_err(unread)?;
         let reply = reply.get(..record.bytes);
         let mut text = Vec::new();
         encode::record(
@@ -371,6 +403,13 @@ fn durability(options: &Options, is_abroad: bool) -> Result<Option<Durability>, 
     }
 }
 
+pub(crate) fn outcome_unknown(cause: &str) -> Problem {
+    OUTCOME_UNKNOWN.because(format!(
+        "{cause}, and the write may still happen; send the same request with the same ids to \
+         any node, which executes it at most once"
+    ))
+}
+
 fn late(_: tokio::time::error::Elapsed) -> Problem {
     unavailable("the cluster has not answered in time")
 }
@@ -390,7 +429,7 @@ fn check_rights(holder: Option<Holder>, route: &Route) -> Result<(), Problem> {
     match holder.filter(|holder| !is_allowed(holder)) {
         None => Ok(()),
         Some(holder) => Err(FORBIDDEN.because(format!(
-            "{holder} may not call {}; writes need a client's certificate, and reads a client's or an auditor's",
+            "{holder} may not call {}; writes need a client's certificate, and reads an auditor's or, except for refusals, a client's",
             route.name
         ))),
     }

@@ -4,6 +4,7 @@
 //! listener   accepts connections, and checks their certificates
 //! handler    takes one request from its bytes to its response
 //! changes    the stream of changes, in pages and as server-sent events
+//! rules      amendments of accounts, and the explanations of refusals
 //! clients    the ledger clients that join requests into batches
 //! openapi    the description, generated from the two tables below
 //! routes     the table of paths and their operations
@@ -30,6 +31,7 @@ mod problem;
 mod records;
 mod response;
 mod routes;
+mod rules;
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;

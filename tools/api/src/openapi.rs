@@ -87,6 +87,7 @@ impl Schemas {
             Form::Write(_, statuses) => list(self.result(statuses)),
             Form::Lookup(_, row) | Form::Query(_, row) => list(self.record(row, Place::Reply)),
             Form::Get(_, row) | Form::Group(row) => self.record(row, Place::Reply),
+            Form::Refusals(_) => list(self.refusal()),
             Form::Changes => self.page_of_changes(),
         };
         let mut responses = self.problems(route);
@@ -120,7 +121,6 @@ impl Schemas {
     }
 
     fn value(&mut self, field: &Field, place: Place) -> Value {
-        let (low, high) = field.bounds();
         let default = field.default.filter(|_| place == Place::Parameter);
         match field.kind {
             Kind::Flags(names) => {
@@ -137,8 +137,10 @@ impl Schemas {
                 Some(bit) => json!({ "type": "boolean", "default": bit != 0 }),
                 None => json!({ "type": "boolean" }),
             },
+            Kind::Choice(names) => json!({ "type": "string", "enum": names }),
+            Kind::Text => json!({ "type": "string" }),
             _ if !field.is_wide() => {
-                let (low, high) = (low as u64, high as u64);
+                let (low, high) = (field.bounds().0 as u64, field.bounds().1 as u64);
                 let mut schema = json!({ "type": "integer", "minimum": low, "maximum": high });
                 if let Some(usual) =
                     default.filter(|one| (low.max(1)..=high).contains(&(*one).into()))
@@ -154,7 +156,7 @@ impl Schemas {
                     (_, 16) => ("Number128", format!("|{UUID}")),
                     _ => ("Number64", String::new()),
                 };
-                let pattern = format!("^({}{other})$", decimal(high));
+                let pattern = format!("^({}{other})$", decimal(field.bounds().1));
                 let text = self.named(name, json!({ "type": "string", "pattern": pattern }));
                 let exact = json!({ "type": "integer", "minimum": 0, "maximum": EXACT_MAX });
                 match place {
@@ -194,6 +196,41 @@ impl Schemas {
             statuses.name,
             object(properties, &["id", "status", "timestamp"]),
         )
+    }
+
+    fn refusal(&mut self) -> Value {
+        let text = |description: &str| json!({ "type": "string", "description": description });
+        let figures = json!({
+            "customer": digits("The owner or the account."),
+            "used": digits("What the customer had used."),
+            "asked": digits("What the transfer would have added."),
+            "most": digits("The limit."),
+            "since": digits("The start of the period."),
+        });
+        let properties = json!({
+            "id": digits("The id of the refused event."),
+            "event": text("The kind of event, such as `transfer` or `outgoing transfer`."),
+            "client": text("The client that has sent it."),
+            "timestamp": digits("The time of the refusal."),
+            "status": text("The status that the client got."),
+            "ledger": { "type": "integer", "description": "The event's ledger." },
+            "debit_account_id": digits("The account that it would have debited or changed."),
+            "credit_account_id": digits("The account that it would have credited, or 0."),
+            "amount": digits("The amount that it would have moved."),
+            "version": digits("The version of the rules that has judged it."),
+            "approved_by": { "type": "array", "items": { "type": "string" }, "description": "The approvers of that version." },
+            "rule": text("The name of the rule, unless a right was missing."),
+            "rule_text": text("What that rule said in that version."),
+            "cause": text("The demand that the event has failed, with its figures."),
+            "total": self.named("Total", object(figures, &["customer", "used", "asked", "most", "since"])),
+        });
+        let names = properties.as_object().into_iter().flat_map(Map::keys);
+        let required = Vec::from_iter(
+            names
+                .map(String::as_str)
+                .filter(|name| !["rule", "rule_text", "total"].contains(name)),
+        );
+        self.named("Refusal", object(properties.clone(), &required))
     }
 
     fn page_of_changes(&mut self) -> Value {

@@ -30,6 +30,10 @@ pub(crate) enum Kind {
     Flags(&'static [&'static str]),
     /// `true` or `false`, for this bit.
     Switch(u32),
+    /// One of these names, of which the first stands for 1.
+    Choice(&'static [&'static str]),
+    /// A text, padded with zeros. Such a field is no number, and occurs only in the body of a request.
+    Text,
 }
 
 /// One field of a record, which is an unsigned little-endian number.
@@ -82,6 +86,18 @@ impl Field {
         let mut bytes = [0; 16];
         bytes[..self.bytes].copy_from_slice(&record[self.offset..][..self.bytes]);
         u128::from_le_bytes(bytes)
+    }
+
+    pub(crate) fn text<'a>(&self, record: &'a [u8]) -> &'a str {
+        let padded = str::from_utf8(&record[self.offset..][..self.bytes]);
+        padded.unwrap_or_default().trim_end_matches('\0')
+    }
+
+    /// Stores a text. One that does not fit is left out, and the ledger then refuses the event.
+    pub(crate) fn set_text(&self, record: &mut [u8], text: &str) {
+        if text.len() <= self.bytes && !text.contains('\0') {
+            record[self.offset..][..text.len()].copy_from_slice(text.as_bytes());
+        }
     }
 
     /// Adds the bits of a value to the field, which several switches may share.
@@ -194,6 +210,28 @@ pub(crate) const NEW_CREDIT_LIMIT: Record = Record {
         .0,
     ..CREDIT_LIMIT
 };
+
+/// The layout of `ledger::amendment::Amendment`, which hides some of its fields.
+#[repr(C)]
+struct NewAmendment {
+    id: U128,
+    account_id: U128,
+    value: U128,
+    ledger: U32,
+    kind: U32,
+    reserved: [u8; 8],
+    name: [u8; 64],
+}
+const _: () = assert!(size_of::<NewAmendment>() == size_of::<ledger::amendment::Amendment>());
+
+record!(NEW_AMENDMENT "NewAmendment" NewAmendment {
+    id "The idempotency key of this change. It must differ from the ids of all transfers." .required();
+    account_id "The account." .required();
+    ledger "The account's ledger." .required();
+    kind "Whether a mark is set or removed, or a total is added to." .being(Kind::Choice(&["mark", "unmark", "count"])) .required();
+    name "The name of the mark, or of the rule that has the total." .being(Kind::Text) .required();
+    value "The number of a mark's case, or what a count adds.";
+});
 
 record!(BALANCE "Balance" AccountBalance {
     timestamp "The time of the transfer that led to these balances.";
@@ -346,6 +384,10 @@ record!(WRITE_OPTIONS "WriteOptions" Options {
     copy_on "Answer only when the node with this id has stored the write too."
         .being(Kind::Between(1, u32::MAX));
     timeout_ms "The time after which the answer is `outcome-unknown`." .being(TIMEOUT) .or(TIMEOUT_MS_DEFAULT);
+});
+
+record!(RULES_OPTIONS "RulesOptions" Options {
+    timeout_ms "The time after which the request fails." .being(TIMEOUT) .or(TIMEOUT_MS_DEFAULT);
 });
 
 record!(GROUP_OPTIONS "GroupOptions" Options {

@@ -3,7 +3,9 @@
 use ledger::instruction::operation::*;
 use ledger::limits::MOMENTS_MAX;
 use ledger::operations::Operation;
-use ledger::status::{CreateAccountStatus, CreateTransferStatus, CreditLimitStatus};
+use ledger::status::{
+    AmendmentStatus, CreateAccountStatus, CreateTransferStatus, CreditLimitStatus,
+};
 
 use crate::limits::ROWS_MAX;
 use crate::records::*;
@@ -40,6 +42,8 @@ pub(crate) enum Form {
     Query(&'static Record, &'static Record),
     /// The path names a group, and the reply is one record about it.
     Group(&'static Record),
+    /// The path gives an id, and the reply explains its refusals.
+    Refusals(&'static Record),
     Changes,
 }
 
@@ -77,6 +81,9 @@ pub(crate) const ROUTES: &[Route] = routes! {
     set_credit_limits "/v1/credit-limits" SET_CREDIT_LIMITS
         Form::Write(&NEW_CREDIT_LIMIT, statuses!("CreditLimitResult" CreditLimitStatus)),
         "Sets the amounts by which accounts may be overdrawn.";
+    amend_accounts "/v1/amendments" AMEND_ACCOUNTS
+        Form::Write(&NEW_AMENDMENT, statuses!("AmendmentResult" AmendmentStatus)),
+        "Sets and removes the marks of accounts, and adds to the totals of the rules.";
     get_account "/v1/accounts/{id}" LOOKUP_ACCOUNTS Form::Get(&ID, &ACCOUNT),
         "Returns an account with its balances.";
     get_transfer "/v1/transfers/{id}" LOOKUP_TRANSFERS Form::Get(&ID, &TRANSFER),
@@ -106,6 +113,8 @@ pub(crate) const ROUTES: &[Route] = routes! {
         "Lists the changes of an account's credit limit. The first is the limit in force.";
     list_changes "/v1/changes" GET_CHANGES Form::Changes,
         "Returns the changes of all groups after a cursor, as a page or as an endless stream of events.";
+    explain_refusals "/v1/refusals/{id}" GET_REFUSALS Form::Refusals(&ID),
+        "Explains why a rule or a missing right has refused the events with this id.";
     audit_group "/v1/groups/{group}/audit" AUDIT Form::Group(&AUDIT_REPORT),
         "Checks that the books of a group add up.";
     get_group_limits "/v1/groups/{group}/limits" GET_LIMITS Form::Group(&LIMITS),
@@ -123,7 +132,9 @@ impl Route {
     /// Returns the record of the parameters that are no part of the operation.
     pub(crate) const fn options(&self) -> &'static Record {
         match self.form {
+            Form::Write(..) if self.operation == AMEND_ACCOUNTS => &RULES_OPTIONS,
             Form::Write(..) => &WRITE_OPTIONS,
+            Form::Refusals(_) => &RULES_OPTIONS,
             Form::Lookup(..) | Form::Get(..) | Form::Query(..) => &READ_OPTIONS,
             Form::Group(_) => &GROUP_OPTIONS,
             Form::Changes => &CHANGES_OPTIONS,
@@ -133,7 +144,7 @@ impl Route {
     /// Returns the record that the path and the query fill for the operation.
     pub(crate) const fn parameters(&self) -> Option<&'static Record> {
         match self.form {
-            Form::Get(key, _) | Form::Query(key, _) => Some(key),
+            Form::Get(key, _) | Form::Query(key, _) | Form::Refusals(key) => Some(key),
             _ => None,
         }
     }

@@ -123,6 +123,12 @@ tests:
       - { eval_time: 50m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateDiskSlow"}', value: 1 }] }
   - interval: 1m
     input_series:
+      - { series: 'quorate_troubles{what="outside_residency"}', values: 0x30 1x30 }
+    promql_expr_test:
+      - { eval_time: 31m, expr: *firing, exp_samples: [] }
+      - { eval_time: 32m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateRulesUnmet"}', value: 1 }] }
+  - interval: 1m
+    input_series:
       - { series: 'quorate_troubles{what="core_busy"}', values: 0x30 2x30 }
     promql_expr_test:
       - { eval_time: 40m, expr: *firing, exp_samples: [] }

@@ -96,6 +96,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write to the object store"
           description: quorate status shows the last error. Writes stop when the log is full.
+      - alert: QuorateRulesUnmet
+        expr: quorate_troubles{what=~"outside_residency|copies_wait"} > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The nodes or stores that {{ $labels.instance }} sees do not meet the rules ({{ $labels.what }})"
+          description: quorate status names the node, the store or the missing sites.
       - alert: QuorateBackupOld
         expr: max by (cluster) (quorate_troubles{what="backup_old"}) == 1
         for: 5m

@@ -7,7 +7,8 @@
 //!   ids.
 //! - Seeds from [`stack::FIRST_SEED`] on run the production stack, which has its own
 //!   configurations. Seeds from [`stack::FIRST_BACKUP_SEED`] on add backups, and those from
-//!   [`stack::FIRST_HORIZON_SEED`] on a horizon. Each range has its own list of configurations.
+//!   [`stack::FIRST_HORIZON_SEED`] on a horizon, and from [`stack::FIRST_RULES_SEED`] on rules.
+//!   Each range has its own list of configurations.
 //! - A campaign reports its seeds, the simulated hours, the faults by kind, and the operations
 //!   checked.
 
@@ -100,6 +101,8 @@ pub struct Campaign {
     backups: Vec<Asked>,
     /// The worlds whose ledgers have a horizon.
     horizons: Vec<Asked>,
+    /// The worlds whose regions have rules.
+    ruled: Vec<Asked>,
 }
 
 impl Campaign {
@@ -124,6 +127,7 @@ impl Campaign {
             stack: stack::worlds::all(),
             backups: stack::worlds::with_backups(),
             horizons: stack::worlds::with_horizon(),
+            ruled: stack::worlds::with_rules(),
         })
     }
 
@@ -146,6 +150,9 @@ impl Campaign {
     /// Returns the configuration that this seed runs.
     #[must_use]
     pub fn of(&self, seed: u64) -> &Asked {
+        if seed >= stack::FIRST_RULES_SEED {
+            return &self.ruled[(seed % self.ruled.len() as u64) as usize];
+        }
         if seed >= stack::FIRST_HORIZON_SEED {
             return &self.horizons[(seed % self.horizons.len() as u64) as usize];
         }

@@ -504,12 +504,23 @@ impl Wire {
         head: &RequestHead,
         body: &bytes::Bytes,
     ) -> Result<(), net::transport::SendError> {
+        self.request_for(None, head, body)
+    }
+
+    pub(crate) fn request_for(
+        &mut self,
+        caller: Option<raft::caller::Caller>,
+        head: &RequestHead,
+        body: &bytes::Bytes,
+    ) -> Result<(), net::transport::SendError> {
+        let name = caller.as_ref().map_or("", raft::caller::Caller::as_str);
         let bulk = if body.is_empty() {
             &[][..]
         } else {
             std::slice::from_ref(body)
         };
-        self.session.request(head, bulk, crc32fast::hash(body))
+        self.session
+            .request_for(name, head, bulk, crc32fast::hash(body))
     }
 
     pub(crate) fn write(&mut self, network: &Network) {

@@ -90,7 +90,7 @@ mod list {
         (
             "consensus-forgets-where-a-log-ended",
             Consensus(C::EndForgotten),
-            &[2_000_000],
+            &[2_000_007],
         ),
         ("turn-misses-no-end", Turn(T::EndNotMissed), &[2_000_002]),
         (
@@ -409,7 +409,7 @@ mod list {
         (
             "horizon-is-searched-before-it-moves",
             Books(B::OldHorizonAccepted),
-            &[30_000_003],
+            &[30_000_007],
         ),
         (
             "horizon-drops-an-outcome-early",
@@ -419,13 +419,54 @@ mod list {
         (
             "horizon-evicts-before-it-stores",
             Books(B::EvictsUnstored),
-            &[30_000_003],
+            &[30_000_009],
         ),
         ("horizon-never-evicts", Books(B::NeverEvicts), &[30_000_003]),
         (
             "horizon-trusts-damaged-pages",
             Books(B::PagesUnchecked),
             &[30_000_006],
+        ),
+        (
+            "rules-ignore-signatures",
+            Books(B::SignaturesIgnored),
+            &[40_000_000],
+        ),
+        (
+            "rules-ignore-rights",
+            Books(B::RightsIgnored),
+            &[40_000_001],
+        ),
+        (
+            "rules-reset-totals",
+            Books(B::VersionResetsTotals),
+            &[40_000_005],
+        ),
+        ("rules-skip-posts", Books(B::PostsNotJudged), &[40_000_001]),
+        (
+            "rules-skip-outgoing-transfers",
+            Books(B::OutgoingNotJudged),
+            &[40_000_003],
+        ),
+        (
+            "rules-skip-sites-for-repeats",
+            Books(B::RepeatsSkipSites),
+            &[40_000_010],
+        ),
+        (
+            "rules-await-no-sites",
+            Turn(T::SitesNotAwaited),
+            &[40_000_001],
+        ),
+        (
+            "rules-ignore-residency",
+            Turn(T::ResidencyIgnored),
+            &[40_000_006],
+        ),
+        (
+            "rules-tell-third-regions",
+            Chains(X::CauseTravels),
+            &[40_000_000],
         ),
         ("books-never-expire", Books(B::ExpiryForgotten), &[0]),
         (

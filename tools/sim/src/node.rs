@@ -259,6 +259,9 @@ impl Node {
         let setup = setup.accepting(self.flags.accepted());
         let (mut shard, opening) =
             Shard::open(setup, device, archive, options, tcp, machine, Time(local))?;
+        if plan.has_rules() {
+            shard.set_placement(&crate::stack::officers::site(plan, self.id), None);
+        }
         shard.hold_level(self.flags.level);
         shard.limit_old_history(crate::horizon_judge::disk_limit(plan));
         let address = |(_, machine)| transport::address(machine, 0);

@@ -177,6 +177,11 @@ impl Plan {
         self.seed >= crate::stack::FIRST_HORIZON_SEED
     }
 
+    /// Returns whether officers give the regions rules.
+    pub(crate) const fn has_rules(&self) -> bool {
+        self.seed >= crate::stack::FIRST_RULES_SEED
+    }
+
     /// Returns the kind of state machine that the replicas use.
     #[must_use]
     pub fn model(&self) -> Model {

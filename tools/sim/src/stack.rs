@@ -15,7 +15,8 @@
 //!
 //! From seed [`FIRST_BACKUP_SEED`] on, every cluster also makes a backup with the production
 //! uploader and moment maker. The operator then erases, restores and reconciles clusters
-//! (`disasters`), and `backup_judge` checks the stores.
+//! (`disasters`), and `backup_judge` checks the stores. From seed [`FIRST_RULES_SEED`] on, `officers`
+//! put versions of the rules and freeze accounts.
 
 mod backup_judge;
 mod bank;
@@ -24,6 +25,7 @@ mod disasters;
 mod judge;
 mod mail;
 mod moments;
+pub(crate) mod officers;
 mod operator;
 mod payer;
 mod process;
@@ -54,6 +56,8 @@ pub const FIRST_SEED: u64 = 10_000_000;
 pub const FIRST_BACKUP_SEED: u64 = 20_000_000;
 /// The first seed whose ledgers have a horizon, below which their history leaves memory and disk.
 pub const FIRST_HORIZON_SEED: u64 = 30_000_000;
+/// The first seed whose regions have rules, which change while payments go on.
+pub const FIRST_RULES_SEED: u64 = 40_000_000;
 
 const MILLISECOND: u64 = 1_000_000;
 const SECOND: u64 = 1_000 * MILLISECOND;

@@ -141,4 +141,24 @@ entries! {
             "quorate statement ACCOUNT  lists the transfers of an account with their ids"],
         explanation: "No group of the cluster has a transfer with this id. A transfer that the ledger has refused is not \
             stored, although its id may be spent. If the command that made it had no answer, repeat that command with the same id." }
+    RULES_REFUSED { code: "E4110", title: "the cluster cannot take this version of the rules", exit: Failed,
+        fix: ["see what is missing with  quorate rules check FILE"],
+        explanation: "A version must name this cluster and have the next number. Two approvers of the version before must have \
+            signed it, and the present nodes and stores must obey its residency. The cluster's rules are unchanged." }
+    RULES_UNREADABLE { code: "E4111", title: "the cluster does not answer questions about rules", exit: Failed,
+        fix: ["run  quorate upgrade  once every node runs this version",
+            "use an auditor's certificate; without TLS, the client `local` needs the right to read all ledgers"],
+        explanation: "Rules need level 5. The audit trail and the explanations of refusals concern all ledgers, so a client \
+            whose rights are limited to some of them cannot read those. Nothing was changed." }
+    TRAIL_TAMPERED { code: "E4112", title: "the audit trail has been tampered with", exit: Unhealthy,
+        fix: ["keep the output and copies of the data folders, and compare the nodes with  quorate status",
+            "check that the checkpoint is one of this cluster, and that the cluster was not restored to an earlier time"],
+        explanation: "Each record of a group names the hash of the one before, and a checkpoint names the newest record of \
+            every group at its time. A record that was altered or removed breaks the chain, and a chain that was written \
+            anew no longer matches the checkpoint." }
+    NOT_RECORDED { code: "E4113", title: "the audit trail has no such record", exit: Failed,
+        fix: ["check the number; in a linked chain, ask for the event whose status is not linked_event_failed",
+            "if another region has refused a payment, ask that region's officers"],
+        explanation: "The audit trail has the versions of the rules, and the refusals by a rule or for a missing right. An \
+            event that the ledger has refused for another reason, such as a lack of funds, is explained by its status alone." }
 }

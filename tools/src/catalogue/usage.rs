@@ -65,4 +65,13 @@ entries! {
               "or give the node a certificate with --tls, and each client one from  quorate cert add client NAME"],
         explanation: "Without TLS, anybody who can connect to the API can move money, and anybody on the way can read and \
             change everything. So it then listens only on the loopback." }
+    RULES_FILE { code: "E1110", title: "the file of rules cannot be used", exit: Usage,
+        fix: ["correct the line that the message names; `quorate examples rules` lists valid files"],
+        explanation: "A file of rules is read as a whole before anything is sent, so the cluster's rules are unchanged. An \
+            unknown key is refused, because a misspelt condition would otherwise make a rule match more than it should." }
+    APPROVAL_FILE { code: "E1111", title: "an approver's key or the signatures cannot be used", exit: Usage,
+        fix: ["check the path and its permissions; `quorate rules key FILE` makes a key",
+              "delete a damaged file of signatures, and have the approvers sign again"],
+        explanation: "An approver's key is an Ed25519 key in PEM. The signatures of in.toml lie in in.toml.sig, one on each \
+            line, and approvers who have signed their own copies may join those files. Nothing was changed." }
 }

@@ -5,6 +5,7 @@ mod drill;
 mod exchanges;
 mod reads;
 mod roll;
+mod sites;
 mod world;
 
 use std::io;
@@ -40,6 +41,7 @@ Examples:
   quorate bench --duration 5s --unprepared-too
   quorate bench --tls
   quorate bench --cold
+  quorate bench --rules --accounts 1000000
   quorate bench --roll
   quorate bench --drill
   quorate bench --exchanges
@@ -130,6 +132,10 @@ pub(crate) struct Arguments {
     #[arg(long, help_heading = "Load")]
     pub(crate) random_ids: bool,
 
+    /// Judge every transfer by 64 rules, of which one keeps a daily total for each account
+    #[arg(long, conflicts_with_all = ["tls", "world", "roll", "reads", "drill", "exchanges"], help_heading = "Load")]
+    pub(crate) rules: bool,
+
     /// Number of requests per thousand that are cross-group transactions of two linked transfers
     #[arg(long, value_name = "N", default_value_t = 0, default_value_if("drill", "true", "250"), value_parser = clap::value_parser!(u32).range(0..=1_000), help_heading = "Load")]
     pub(crate) across: u32,
@@ -201,6 +207,9 @@ pub(crate) struct Arguments {
 
     #[command(flatten)]
     pub(crate) exchanges: exchanges::Exchanges,
+
+    #[command(flatten)]
+    pub(crate) sites: sites::Sites,
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
@@ -283,6 +292,9 @@ fn measure(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     if arguments.exchanges.exchanges {
         return exchanges::measure(&options, output);
     }
+    if arguments.sites.sites {
+        return sites::measure(&options, output);
+    }
     if arguments.drill.drill {
         let place = place(arguments)?;
         return drill::measure(&arguments.drill, &options, place.as_ref(), output);
@@ -299,6 +311,7 @@ fn load(arguments: &Arguments, options: &Options, output: Output) -> Result<Answ
     extras.certify = arguments.tls.then_some(&certify);
     extras.scrape = arguments.scrape;
     extras.random_ids = arguments.random_ids;
+    extras.rules = arguments.rules;
     let run = match arguments.cold {
         None => bench::run_with_extras(options, extras, &mut bar)
             .map(|report| (formatted(output, &report, Report::to_text), report)),

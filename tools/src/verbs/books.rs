@@ -3,7 +3,7 @@
 
 pub(crate) mod account;
 mod booking;
-mod load;
+pub(crate) mod load;
 pub(crate) mod statement;
 pub(crate) mod transfer;
 pub(crate) mod trial_balance;
@@ -122,7 +122,7 @@ fn for_clap(fault: Fault) -> String {
     format!("{}; {}", fault.cause, fault.fix)
 }
 
-fn parse_number(text: &str) -> Result<u128, &'static str> {
+pub(crate) fn parse_number(text: &str) -> Result<u128, &'static str> {
     numbers::plain(text).ok_or("expected a whole number, hexadecimal digits after 0x, or a UUID")
 }
 

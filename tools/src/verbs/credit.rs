@@ -4,7 +4,6 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use clap::Args;
-use engine::clock::SystemClock;
 use ledger::credit_limit::CreditLimit;
 use ledger::status::{CreateResult, CreditLimitStatus};
 use serde::Serialize;
@@ -12,7 +11,7 @@ use serde::Serialize;
 use crate::answer::{Answer, SCHEMA_VERSION, to_json};
 use crate::catalogue::cluster;
 use crate::choices::Output;
-use crate::client::Ledger;
+use crate::client::{Ledger, fresh_id};
 use crate::failure::Failure;
 use crate::moment::display_instant;
 use crate::nodes::Nodes;
@@ -116,10 +115,7 @@ fn report(arguments: &Arguments, changes: &[CreditLimit]) -> Report {
 }
 
 fn set(arguments: &Arguments, ledger: &Ledger, amount: u128) -> Result<(), Failure> {
-    // The default id starts with the time in milliseconds, so it increases like time-based transfer
-    // ids.
-    let now = u128::from(SystemClock.wall() / 1_000_000) << 80;
-    let id = now | u128::from(std::process::id()) << 48 | arguments.account & 0xFFFF_FFFF_FFFF;
+    let id = fresh_id(arguments.account);
     let change = CreditLimit {
         id: arguments.id.unwrap_or(id).into(),
         account_id: arguments.account.into(),

@@ -31,7 +31,7 @@ struct Topic {
     text: &'static str,
 }
 
-static TOPICS: [Topic; 9] = [
+static TOPICS: [Topic; 10] = [
     Topic {
         name: "bench",
         question: "How fast is it here?",
@@ -101,6 +101,30 @@ quorate start --data-dir /var/lib/quorate --tigerbeetle 127.0.0.1:3000 --map ban
 ",
     },
     Topic {
+        name: "rules",
+        question: "How does a region get its country's rules?",
+        text: "\
+# Start from an example: rules-united-states, rules-european-union, rules-india or rules-china.
+#   quorate examples rules-india > in.toml
+
+# Each of three approvers makes a key. Write the public keys that this prints into the file.
+quorate rules key risk.key
+
+# Read what the file changes, and what it would have refused in the last month.
+quorate rules check in.toml --addresses 10.0.0.1:4000
+quorate rules try in.toml --days 30 --addresses 10.0.0.1:4000
+
+# Two approvers sign it, and an operator puts it.
+quorate rules sign in.toml --key compliance.key
+quorate rules sign in.toml --key risk.key
+quorate rules put in.toml --addresses 10.0.0.1:4000
+
+# Freeze an account, and ask why a transfer was refused.
+quorate rules mark frozen 4711 --ledger 356 --case 88 --addresses 10.0.0.1:4000
+quorate rules why 90210 --addresses 10.0.0.1:4000
+",
+    },
+    Topic {
         name: "clients",
         question: "How do my TigerBeetle clients talk to it?",
         text: "\
@@ -163,12 +187,37 @@ quorate inspect --data-dir /var/lib/quorate
     },
 ];
 
+/// The files of rules. They are no shell scripts, so each is printed only when it is named.
+static FILES: [Topic; 4] = [
+    Topic {
+        name: "rules-united-states",
+        question: "What could rules for the United States look like?",
+        text: rulebook::examples::UNITED_STATES,
+    },
+    Topic {
+        name: "rules-european-union",
+        question: "What could rules for the European Union look like?",
+        text: rulebook::examples::EUROPEAN_UNION,
+    },
+    Topic {
+        name: "rules-india",
+        question: "What could rules for India look like?",
+        text: rulebook::examples::INDIA,
+    },
+    Topic {
+        name: "rules-china",
+        question: "What could rules for China look like?",
+        text: rulebook::examples::CHINA,
+    },
+];
+
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let topics: Vec<&Topic> = match &arguments.topic {
         None => TOPICS.iter().collect(),
         Some(name) => vec![
             TOPICS
                 .iter()
+                .chain(&FILES)
                 .find(|topic| topic.name == name)
                 .ok_or_else(|| unknown(name))?,
         ],
@@ -199,7 +248,11 @@ fn describe(topic: &Topic) -> String {
 }
 
 fn unknown(name: &str) -> Failure {
-    let names: Vec<&str> = TOPICS.iter().map(|topic| topic.name).collect();
+    let names: Vec<&str> = TOPICS
+        .iter()
+        .chain(&FILES)
+        .map(|topic| topic.name)
+        .collect();
     let fix = vec![format!("choose one of: {}", names.join(", "))];
     Failure::new(
         &usage::UNKNOWN_TOPIC,

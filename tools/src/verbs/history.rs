@@ -66,6 +66,9 @@ struct Line {
     time_ns: u64,
     kind: &'static str,
     operation: u8,
+    /// The name of the request's caller, which a group records once it has rules.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    caller: Option<String>,
     client: String,
     number: u64,
     bytes: usize,
@@ -122,6 +125,7 @@ fn failure(arguments: &Arguments, error: &LogReadError) -> Failure {
 }
 
 fn line(entry: &LogEntry) -> Line {
+    let (caller, operation, _) = raft::caller::split(entry.operation, &entry.payload);
     Line {
         index: entry.index,
         term: entry.term,
@@ -132,7 +136,8 @@ fn line(entry: &LogEntry) -> Line {
             engine::log_reader::EntryKind::Configuration => "configuration",
             engine::log_reader::EntryKind::Receipt => "receipt",
         },
-        operation: entry.operation,
+        operation,
+        caller: caller.map(|caller| caller.to_string()),
         client: format!("{:032x}", entry.client),
         number: entry.number,
         bytes: entry.payload.len(),
@@ -148,13 +153,16 @@ fn render(report: &Report) -> String {
         .collect();
     lines.extend(report.entries.iter().map(|line| {
         format!(
-            "{:>12}  term {:<6} {:<13} operation {:<3} {:>8} bytes  {}",
+            "{:>12}  term {:<6} {:<13} operation {:<3} {:>8} bytes  {}{}",
             line.index,
             line.term,
             line.kind,
             line.operation,
             line.bytes,
-            &line.blake3[..16]
+            &line.blake3[..16],
+            line.caller
+                .as_ref()
+                .map_or_else(String::new, |caller| format!("  {caller}"))
         )
     }));
     lines.push(format!(

@@ -338,6 +338,14 @@ fn builder(arguments: &Arguments, builder: ServerBuilder) -> Result<Prepared, Fa
         .security(security.clone())
         .addresses(addresses(arguments))
         .losses(losses)
+        .location(
+            arguments
+                .operation
+                .location
+                .as_deref()
+                .unwrap_or_default()
+                .trim(),
+        )
         .cold_every(arguments.cold_every)
         .cold_disk(arguments.cold_disk)
         .cold_previous(arguments.cold_previous.clone())

@@ -4,6 +4,7 @@ use std::mem::offset_of;
 
 use ledger::account::Account;
 use ledger::transfer::{Transfer, TransferFlags};
+use zerocopy::little_endian::{U32, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes};
 
 use crate::fault::Fault;
@@ -34,7 +35,7 @@ macro_rules! fields {
     };
 }
 
-/// An account or a transfer.
+/// An account, a transfer or a count.
 pub trait Event: Copy + Default + FromBytes + IntoBytes + Immutable {
     /// The fields that a file may give, beginning with the id.
     const FIELDS: &'static [Field];
@@ -90,6 +91,43 @@ impl Event for Account {
 
     fn required(&self) -> &'static [&'static str] {
         &["ledger", "code"]
+    }
+}
+
+/// What a customer has used of a rule's total, earlier or elsewhere.
+#[derive(Clone, Copy, Debug, Default, FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+#[non_exhaustive]
+pub struct Count {
+    /// The idempotency key.
+    pub id: U128,
+    /// One of the customer's accounts.
+    pub account_id: U128,
+    /// What is added to the total.
+    pub amount: U128,
+    /// The account's ledger.
+    pub ledger: U32,
+}
+
+impl Event for Count {
+    const FIELDS: &'static [Field] =
+        fields!(Self: id 16, account_id 16 "account", ledger 4, amount 16,);
+    const FLAGS: &'static [&'static str] = &[];
+
+    fn id(&self) -> u128 {
+        self.id.get()
+    }
+
+    fn ledger(&self) -> u32 {
+        self.ledger.get()
+    }
+
+    fn bits(&self) -> u16 {
+        0
+    }
+
+    fn required(&self) -> &'static [&'static str] {
+        &["account_id", "ledger", "amount"]
     }
 }
 

@@ -15,7 +15,7 @@ use super::{alone, open_accounts, transfer};
 use crate::processes::{CLUSTER, quorate, until};
 
 /// Connects with the certificate of a holder, or with none.
-fn connect(
+pub(crate) fn connect(
     api: SocketAddr,
     tls: &Path,
     holder: Option<&str>,

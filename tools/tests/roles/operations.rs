@@ -101,7 +101,7 @@ impl Witness {
 }
 
 /// Returns valid bodies of a ledger operation, in which every timestamp lies far in the future.
-fn bodies(row: &Operation) -> Vec<Vec<u8>> {
+pub(super) fn bodies(row: &Operation) -> Vec<Vec<u8>> {
     let (number, after) = ((1_u128 << 64).into(), FUTURE.into());
     let mut imported = Transfer::new(99, 1, 1).between(10, 11).with_amount(1);
     (imported.flags, imported.timestamp) = (TransferFlags::IMPORTED.0.into(), after);
@@ -123,6 +123,8 @@ fn bodies(row: &Operation) -> Vec<Vec<u8>> {
         CLOSE_TIME | MARK_MOMENT => Some(FUTURE.to_le_bytes().to_vec()),
         ledger::instruction::operation::GET_POSTED_PAYMENTS => Some(vec![0; 16]),
         ledger::instruction::operation::LOOKUP_PAYMENTS => Some(number.as_bytes().to_vec()),
+        GET_RULES => Some(vec![0; 8]),
+        GET_TRAIL | GET_REFUSALS => Some(vec![0; 16]),
         GET_OPEN_TRANSACTIONS => Some(OpenFilter::default().as_bytes().to_vec()),
         _ => None,
     };

@@ -25,15 +25,19 @@ const BELOW_THE_ENGINE: [&str; 10] = [
 
 /// Each member of the workspace, with the crates that it may import (docs/architecture.md,
 /// "Crates").
-const PLAN: [(&str, &[&str]); 19] = [
+const PLAN: [(&str, &[&str]); 21] = [
     ("wal", &[]),
     ("wal/sealed", &[]),
     ("wal/cold", &["wal"]),
     ("net", &[]),
     ("engine/raft", &[]),
     ("engine/rows", &[]),
-    ("engine/ledger", &["engine/raft", "engine/rows"]),
-    ("engine/transaction", &["engine/ledger"]),
+    ("engine/rules", &["engine/raft"]),
+    (
+        "engine/ledger",
+        &["engine/raft", "engine/rows", "engine/rules"],
+    ),
+    ("engine/transaction", &["engine/rules", "engine/ledger"]),
     (
         "engine/shard",
         &["wal", "wal/sealed", "net", "engine/raft", "engine/rows"],
@@ -55,8 +59,24 @@ const PLAN: [(&str, &[&str]); 19] = [
     ("tools/admin", &["net", "engine"]),
     ("tools/tables", &["engine/ledger", "engine/transaction"]),
     (
+        "tools/rulebook",
+        &[
+            "wal/cold",
+            "engine/rules",
+            "engine/ledger",
+            "engine/transaction",
+            "engine",
+        ],
+    ),
+    (
         "tools/api",
-        &["net", "engine/ledger", "engine", "tools/tables"],
+        &[
+            "net",
+            "engine/ledger",
+            "engine",
+            "tools/tables",
+            "tools/rulebook",
+        ],
     ),
     ("tools/export", &["engine/ledger", "engine", "tools/tables"]),
     (
@@ -73,6 +93,8 @@ const PLAN: [(&str, &[&str]); 19] = [
             "engine/backup",
             "engine",
             "tools/admin",
+            "engine/rules",
+            "tools/rulebook",
         ],
     ),
     (
@@ -85,6 +107,8 @@ const PLAN: [(&str, &[&str]); 19] = [
             "engine/transaction",
             "engine/backup",
             "engine",
+            "engine/rules",
+            "tools/rulebook",
         ],
     ),
     (
@@ -104,6 +128,8 @@ const PLAN: [(&str, &[&str]); 19] = [
             "tools/api",
             "tools/export",
             "bench",
+            "engine/rules",
+            "tools/rulebook",
         ],
     ),
 ];

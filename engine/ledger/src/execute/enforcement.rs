@@ -150,7 +150,7 @@ impl Regime {
                 .totals
                 .table(edition.serials[rule])
                 .expect("the version has it");
-            table.used(table.sum.per.key(&facts.debit), at)
+            table.used(table.sum.per.key(&facts.debit), self.totals.payer, at)
         };
         let allowed = match edition
             .judge

@@ -158,11 +158,7 @@ impl Books {
         ruling: &mut Ruling,
         at: u64,
     ) {
-        for (facts, counted) in ruling
-            .counted
-            .iter()
-            .filter(|_| !is_planted(Mutant::VoidKeepsTotal))
-        {
+        for (facts, counted) in &ruling.counted {
             self.rules.totals.give_back(counted, facts, None);
         }
         if let Some((refusal, fingerprint)) = ruling.refusal.take()

@@ -3,7 +3,7 @@
 //! Once a group has rules, a write that names no caller does nothing. Its leader has admitted it
 //! before it knew of the rules, and tells the client to send it again.
 
-use raft::caller::Caller;
+use raft::caller::{Caller, NAMED};
 use raft::state_machine::{Refusal, StateMachine};
 use rules::version::Version;
 
@@ -67,6 +67,7 @@ impl Ledger {
 
     pub(super) fn must_name(&self, operation: u8) -> bool {
         match operation {
+            NAMED => true,
             operation::PUT_RULES | operation::ADOPT_RULES => self.level() >= RULES_LEVEL,
             _ if !self.books.rules.exists() => false,
             _ => Operation::find(operation).is_some() && !IMPERSONAL.contains(&operation),

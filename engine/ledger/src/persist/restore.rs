@@ -185,13 +185,7 @@ impl Restore {
                 let rows = <[Recalled]>::ref_from_bytes(elements).unwrap_or_default();
                 rows.iter().for_each(|row| old.recall(row));
             }
-            Section::End => {
-                let end = End::read_from_bytes(elements).map_err(|_| malformed)?;
-                if end.frames.get() != self.frames {
-                    return Err(malformed);
-                }
-                self.end = Some(end);
-            }
+            Section::End => return self.take_end(elements).ok_or(malformed),
             Section::Accounts => {
                 for account in each {
                     let account = Account::read_from_bytes(account).map_err(|_| malformed)?;
@@ -230,6 +224,12 @@ impl Restore {
             }
         }
         Ok(())
+    }
+
+    /// Takes the last frame. Returns `None` if it is malformed, or if other frames are missing.
+    fn take_end(&mut self, elements: &[u8]) -> Option<()> {
+        let end = End::read_from_bytes(elements).ok()?;
+        (end.frames == self.frames).then(|| self.end = Some(end))
     }
 
     /// Takes a frame of one of the sections that belong to the rules. Returns `None` if it is malformed.

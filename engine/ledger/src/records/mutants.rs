@@ -85,8 +85,6 @@ pub enum Mutant {
     VersionResetsTotals,
     /// The post of a pending transfer is not judged by the rules.
     PostsNotJudged,
-    /// A chain over groups that is voided keeps its share of a total.
-    VoidKeepsTotal,
     /// The transfers that a chain sends to other regions are not judged at home.
     OutgoingNotJudged,
     /// An answer that confirms an earlier event does not wait for the sites that the rules demand.

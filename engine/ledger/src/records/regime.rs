@@ -33,6 +33,10 @@ pub struct RulesState {
     pub newest: U64,
     /// The hash that the approvers of the newest version have signed.
     pub newest_hash: Hash,
+    /// The position of the newest record of the audit trail, or 0.
+    pub trail_position: U64,
+    /// The hash of that record.
+    pub trail_hash: Hash,
 }
 
 /// The body of `get_trail`, which returns records from the newest to the oldest.

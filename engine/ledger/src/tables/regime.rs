@@ -2,11 +2,9 @@
 //! the end of the audit trail.
 
 use std::cell::Cell;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use raft::caller::Caller;
-use raft::residency::Residency;
 use rkyv::{Archive, Deserialize, Serialize};
 use rules::facts::Facts;
 use rules::judge::{Judge, Memo};
@@ -188,6 +186,7 @@ impl Regime {
     pub(crate) fn state(&self) -> RulesState {
         let mut state = RulesState::default();
         state.in_force.set(self.version());
+        (state.trail_position, state.trail_hash) = (self.trail.position.into(), self.trail.hash);
         if let Some(newest) = self.newest() {
             state.newest.set(newest.policy().version);
             state.newest_hash = newest.hash;
@@ -233,25 +232,9 @@ impl Regime {
             self.sites = self.sites.max(self.sites_max());
         }
     }
-}
 
-impl Residency for Regime {
-    fn revision(&self) -> u64 {
-        let state = self.state();
-        state.newest.get().wrapping_add(state.in_force.get())
-    }
-
-    fn permits_node(&self, site: &str, address: Option<IpAddr>, has_keys: bool) -> bool {
-        let mut all = self.editions().map(|edition| &edition.policy().residency);
-        all.all(|one| one.permits_node(site, address) && (has_keys || !one.is_encrypted))
-    }
-
-    fn permits_store(&self, address: &str) -> bool {
-        self.editions()
-            .all(|edition| edition.policy().residency.permits_store(address))
-    }
-
-    fn sites_max(&self) -> u8 {
+    /// Returns the highest number of sites that a rule demands, also in the version that waits.
+    pub(crate) fn sites_max(&self) -> u8 {
         self.editions()
             .map(|edition| edition.sites_max)
             .max()

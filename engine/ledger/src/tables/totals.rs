@@ -16,7 +16,9 @@ use rules::policy::Sum;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 use crate::memory::freezing::{Freeze, Freezing};
+use crate::memory::hints::Hints;
 use crate::memory::id_index::{IdHasher, IdIndex};
+use crate::tables::account_table::AccountRow;
 use crate::tables::pending::Slot;
 
 /// The size in bytes of a sum or of a [`Counted`] in a snapshot.
@@ -85,6 +87,8 @@ pub(crate) struct SumTable {
     pub(crate) sum: Sum,
     rows: Freezing<Row>,
     index: IdIndex,
+    /// The row that each account's last transfer has counted in.
+    hints: Hints,
     hasher: IdHasher,
     /// The period that was needed last, because finding a period takes calendar arithmetic.
     period: Cell<Period>,
@@ -99,8 +103,15 @@ impl SumTable {
         self.period.get().number
     }
 
-    #[inline]
-    fn find(&self, key: u128) -> Option<u32> {
+    /// Returns the row of a customer. That is quicker if `payer` is one of its accounts.
+    #[inline(always)]
+    fn find(&self, key: u128, payer: AccountRow) -> Option<u32> {
+        let hint = self.hints.get(payer.0);
+        (hint.filter(|row| self.rows.get(*row as usize).key == key)).or_else(|| self.search(key))
+    }
+
+    #[inline(never)]
+    fn search(&self, key: u128) -> Option<u32> {
         let is_it = |row| self.rows.get(row as usize).key == key;
         self.index.find(self.hasher.hash(key), is_it)
     }
@@ -109,14 +120,15 @@ impl SumTable {
         let place = self.rows.len() as u32;
         self.rows.push(row);
         self.index.insert(self.hasher.hash(row.key), place);
+        self.hints.fit(self.rows.len());
         place
     }
 
     /// Returns what a customer has used in the period of `at`.
-    #[inline]
-    pub(crate) fn used(&self, key: u128, at: u64) -> u128 {
+    #[inline(always)]
+    pub(crate) fn used(&self, key: u128, payer: AccountRow, at: u64) -> u128 {
         let packed = self
-            .find(key)
+            .find(key, payer)
             .map_or(0, |row| self.rows.get(row as usize).packed);
         if packed as u32 == self.period(at) {
             packed >> 32
@@ -127,23 +139,23 @@ impl SumTable {
 
     /// Returns what a customer has used in the newest period in which it was counted.
     pub(crate) fn used_last(&self, key: u128) -> u128 {
-        self.find(key)
+        self.search(key)
             .map_or(0, |row| self.rows.get(row as usize).packed >> 32)
     }
 
-    /// Runs the first prefetch step for a customer.
+    /// Runs the first prefetch step for an account's customer.
     #[inline(always)]
-    pub(crate) fn prefetch_index(&self, key: u128) {
-        self.index.prefetch(self.hasher.hash(key));
+    pub(crate) fn prefetch_hint(&self, payer: AccountRow) {
+        self.hints.prefetch(payer.0);
     }
 
-    /// Runs the second prefetch step for a customer.
+    /// Runs the second prefetch step for an account's customer, whom `key` returns.
     #[inline(always)]
-    pub(crate) fn prefetch_row(&self, key: u128) {
-        self.index.find(self.hasher.hash(key), |row| {
-            self.rows.prefetch(row as usize);
-            true
-        });
+    pub(crate) fn prefetch_row(&self, payer: AccountRow, key: impl FnOnce() -> u128) {
+        match self.hints.get(payer.0) {
+            Some(row) => self.rows.prefetch(row as usize),
+            None => self.index.prefetch(self.hasher.hash(key())),
+        }
     }
 }
 
@@ -170,6 +182,8 @@ pub(crate) struct Totals {
     pendings: Freezing<Counted>,
     /// The number of open intents that change each sum, keyed by serial number and customer.
     pub(crate) of_intents: BTreeMap<(u32, u128), u64>,
+    /// The debit account of the transfer that was judged last. No result depends on it.
+    pub(crate) payer: AccountRow,
     undo: Vec<Undo>,
     is_in_chain: bool,
     hasher: IdHasher,
@@ -184,6 +198,7 @@ impl Totals {
             serial_last: 0,
             pendings: Freezing::new(),
             of_intents: BTreeMap::new(),
+            payer: AccountRow(0),
             undo: Vec::new(),
             is_in_chain: false,
             hasher,
@@ -213,6 +228,7 @@ impl Totals {
                 sum,
                 rows: Freezing::new(),
                 index: IdIndex::new(CUSTOMERS_EXPECTED),
+                hints: Hints::default(),
                 hasher: self.hasher,
                 period: Cell::default(),
             };
@@ -228,7 +244,7 @@ impl Totals {
 
     /// Changes a customer's sum in the period of `at`, unless a later period has begun. Returns the
     /// new sum.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn change(
         &mut self,
         serial: u32,
@@ -242,8 +258,11 @@ impl Totals {
         let table = &mut self.tables[place];
         let period = table.period(at);
         let row = table
-            .find(key)
+            .find(key, self.payer)
             .unwrap_or_else(|| table.insert(Row { key, packed: 0 }));
+        if table.hints.get(self.payer.0) != Some(row) {
+            table.hints.set(self.payer.0, row);
+        }
         let packed = &mut table.rows.get_mut(row as usize).packed;
         if self.is_in_chain {
             self.undo.push(Undo::Sum {
@@ -264,7 +283,7 @@ impl Totals {
     }
 
     /// Adds a transfer to its totals. Returns a number that depends on the new sums.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn count(&mut self, counted: &Counted, facts: &Facts) -> u128 {
         let mut mixed = 0;
         for serial in counted
@@ -404,7 +423,7 @@ impl Totals {
             .ok()?
             .map(u128::from_le_bytes);
         table
-            .find(key)
+            .search(key)
             .is_none()
             .then(|| _ = table.insert(Row { key, packed }))
     }
@@ -426,7 +445,7 @@ impl Totals {
     pub(crate) fn bytes(&self) -> usize {
         let tables = self.tables.iter().chain(&self.dropped);
         tables
-            .map(|table| table.rows.bytes() + table.index.bytes())
+            .map(|table| table.rows.bytes() + table.index.bytes() + table.hints.bytes())
             .sum::<usize>()
             + self.pendings.bytes()
     }

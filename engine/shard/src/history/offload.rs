@@ -368,10 +368,10 @@ impl Histories {
         let led = self.offloading.led.iter().filter_map(|(slot, led)| {
             let replica = &context.groups.replicas[*slot as usize];
             let leads = (replica.raft.role(), replica.raft.term()) == (Role::Leader, led.term);
-            (leads && led.has_passed()).then_some(replica.group.0)
+            (leads && led.has_passed() && context.cluster.may_upload(&replica.machine))
+                .then_some(replica.group.0)
         });
-        let may_write = !context.cluster.encryption.withholds_uploads();
-        let groups: Vec<u64> = led.filter(|_| may_write).collect();
+        let groups: Vec<u64> = led.collect();
         store_client.tend(&groups);
     }
 

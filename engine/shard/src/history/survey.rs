@@ -137,7 +137,7 @@ impl Histories {
         now: Time,
     ) -> bool {
         let replica = &context.groups.replicas[slot as usize];
-        let may_write = replica.is_sound() && !context.cluster.encryption.withholds_uploads();
+        let may_write = replica.is_sound() && context.cluster.may_upload(&replica.machine);
         if !self.offloading.leads(slot, replica) || !may_write {
             return false;
         }

@@ -31,6 +31,8 @@ kinds! {
     DISK_FULL = "disk_full", Watch, "A disk is full";
     FILES_FAIL = "files_fail", Watch, "Snapshots and chapters cannot be written";
     STORE_FAILS = "store_fails", Engine, "The object store accepts no files";
+    OUTSIDE_RESIDENCY = "outside_residency", Engine, "The rules forbid a node or a store";
+    COPIES_WAIT = "copies_wait", Engine, "Payments wait for copies at more sites";
     LOG_FULL = "log_full", Engine, "A log is full";
     TABLE_FULL = "table_full", Engine, "A table of a group is full";
     CLOCK_BEHIND = "clock_behind", Engine, "A node's clock is earlier than the start of its certificate";

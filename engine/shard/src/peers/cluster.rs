@@ -11,6 +11,7 @@ use crate::peers::cluster_time::ClusterTime;
 use crate::peers::directory::Directory;
 use crate::peers::encryption::Encryptions;
 use crate::peers::peer_fetch::PeerFetch;
+use crate::peers::placement::Placements;
 
 /// One shard's state about the other nodes.
 pub(crate) struct Cluster {
@@ -21,6 +22,7 @@ pub(crate) struct Cluster {
     pub(crate) catch_up: CatchUp,
     pub(crate) peer_fetch: PeerFetch,
     pub(crate) encryption: Encryptions,
+    pub(crate) placements: Placements,
     /// The wall-clock time according to a majority of the nodes.
     pub(crate) time: ClusterTime,
     /// The address of each node's core 0, in the order of the layout. The list is empty if the

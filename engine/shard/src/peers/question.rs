@@ -44,6 +44,9 @@ pub(crate) const STANDINGS: u8 = 24;
 /// The request kind that announces what the sender encrypts. It gets no reply.
 pub(crate) const ENCRYPTION: u8 = 32;
 
+/// The request kind that tells the sender's site. It gets no reply.
+pub(crate) const SITE: u8 = 33;
+
 /// Returns the kind of file that a request kind fetches, if it fetches a file.
 pub(crate) fn kind_of(number: u8) -> Option<FileKind> {
     FileKind::ALL

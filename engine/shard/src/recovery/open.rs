@@ -196,6 +196,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 catch_up: CatchUp::default(),
                 peer_fetch: PeerFetch::new(retention.fetch_bytes_per_second, now),
                 encryption: Encryptions::default(),
+                placements: Default::default(),
                 addresses: Vec::new(),
                 time: ClusterTime::new(others),
             },

@@ -13,6 +13,7 @@
 use std::fmt::Display;
 use std::io::{Cursor, Write};
 
+use raft::caller::Caller;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The bytes of a name that are hashed, which is more than any certificate's holder has.
@@ -42,4 +43,12 @@ pub(crate) const fn of_ledger_client(hash: u32) -> u32 {
 
 pub(crate) const fn is_of_ledger_client(origin: u32) -> bool {
     origin & !HASH == OF_LEDGER_CLIENT
+}
+
+/// Returns whether a session with this origin certainly belongs to another client than the caller. A
+/// gateway's origin may also be that of a local user, whose requests come from [`Caller::LOCAL`].
+pub(crate) fn is_anothers(origin: u32, caller: &Caller) -> bool {
+    let is_named = is_of_ledger_client(origin)
+        || origin & !HASH == OF_GATEWAY_CLIENT && *caller != Caller::LOCAL;
+    is_named && origin & HASH != hash(caller) & HASH
 }

@@ -1,6 +1,7 @@
 //! Says which commands an entry would pass to the inner state machine, without applying it.
 
 use net::tigerbeetle::batches::Batches;
+use raft::caller::NAMED;
 use raft::state_machine::{Asker, Command, StateMachine};
 
 use crate::sessions::table::Asked;
@@ -10,7 +11,8 @@ impl<M: StateMachine> Sessions<M> {
     /// Calls `each` with the operation and payload of every command that the inner state machine
     /// would get if this entry were applied next. A repeated or refused request has none.
     pub fn preview(&self, asker: Asker, command: Command<'_>, mut each: impl FnMut(u8, &[u8])) {
-        let Some((once, payload, origin)) = self.once(command.operation, command.payload) else {
+        let (caller, operation, payload) = self.split(command.operation, command.payload);
+        let Some((once, payload, origin)) = self.once(operation, payload) else {
             if command.operation != REGISTER {
                 each(command.operation, command.payload);
             }
@@ -23,11 +25,16 @@ impl<M: StateMachine> Sessions<M> {
             origin,
         };
         if self.table.is_new(&asked)
+            && (caller.is_some() || !self.inner.needs_caller(once.inner))
+            && !self.is_anothers(caller, asker)
             && !self.has_to_wait((once, origin), asker, payload)
             && !self.is_request_held(once, asker, payload)
             && let Ok(batches) = Batches::parse(payload, once.event_bytes)
         {
-            batches.iter().for_each(|batch| each(once.inner, batch));
+            batches.iter().for_each(|batch| match caller {
+                Some(caller) => each(NAMED, &caller.name(once.inner, batch)),
+                None => each(once.inner, batch),
+            });
         }
     }
 }

@@ -104,7 +104,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     }
 
     /// Returns the slot of the group that a request addresses, with or without a demand.
-    fn slot_of_request(&self, head: &RequestHead) -> Option<usize> {
+    pub(super) fn slot_of_request(&self, head: &RequestHead) -> Option<usize> {
         let group = Demand::decode(head.group).map_or(head.group, |(_, group)| group);
         Some(*self.groups.slots.get(&GroupId(group))? as usize)
     }

@@ -97,7 +97,13 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     pub(crate) fn meet_demands(&mut self, now: Time) {
         let patience = self.setup.patience();
         if !self.turn.replies.held.is_empty() {
-            held_replies::release(&mut self.turn.replies, &self.groups, patience, now);
+            held_replies::release(
+                &mut self.turn.replies,
+                &self.groups,
+                &self.cluster.placements,
+                patience,
+                now,
+            );
         }
         if self.turn.fresh_reads.is_empty() {
             return;

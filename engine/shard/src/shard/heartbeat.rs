@@ -88,6 +88,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.tend_members(now);
         self.exchange_positions(now);
         self.tend_encryption(now);
+        self.tend_residency(now);
         let (mut context, _, _, log_space) = self.lend();
         log_space.repair_gaps(&mut context, now);
         self.ask_again(now);
@@ -164,7 +165,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             let replica = &mut self.groups.replicas[slot as usize];
             let target = replica.raft.membership().target();
             let may_lead = is_full || target.is_none_or(|target| target.lets_lead(to));
-            if may_lead && replica.raft.transfer(to, now).is_ok() {
+            let is_permitted = self.cluster.permits_peer(&replica.machine, to);
+            if may_lead && is_permitted && replica.raft.transfer(to, now).is_ok() {
                 self.metrics.counts.transfers += 1;
             }
             decide::carry(replica, slot, &mut self.turn, now);

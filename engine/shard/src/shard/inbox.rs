@@ -18,7 +18,7 @@ use crate::metrics::notice::Notice;
 use crate::mutants::{Mutant, is_planted};
 use crate::peers::cluster_time::AgreedClock;
 use crate::peers::packet::{self, PacketError};
-use crate::peers::question::{CLOCK, DISTANCES, ENCRYPTION, LOG_END, POSITION, STANDINGS};
+use crate::peers::question::{CLOCK, DISTANCES, ENCRYPTION, LOG_END, POSITION, SITE, STANDINGS};
 use crate::peers::relay::Label;
 use crate::shard::Shard;
 use crate::shard::orders::CORE;
@@ -93,19 +93,20 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.io.transport.close(connection);
     }
 
-    fn request(&mut self, connection: ConnectionId, frame: Frame, now: Time) {
+    fn request(&mut self, connection: ConnectionId, mut frame: Frame, now: Time) {
         self.metrics.counts.requests += 1;
-        let Some(head) = receive::parse(&frame) else {
+        let Some(mut head) = receive::parse(&frame) else {
             self.malformed(connection);
             return;
         };
         let open = self.turn.replies.open.entry(connection).or_insert(0);
         *open += 1;
-        if *open > limits::CONNECTION_REQUESTS_MAX {
-            self.turn
-                .replies
-                .refuse(connection, &head, Status::Busy, None);
-            return;
+        let admitted = match *open > limits::CONNECTION_REQUESTS_MAX {
+            true => Err(Status::Busy),
+            false => self.name_caller(connection, &mut head, &mut frame),
+        };
+        if let Err(status) = admitted {
+            return self.turn.replies.refuse(connection, &head, status, None);
         }
         let group = GroupId(head.group);
         let wrong =
@@ -198,9 +199,16 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             CLOCK => self.tell_clock(connection, &head, clock.own_wall()),
             DISTANCES => self.tell_distances(connection, &head, clock.now()),
             ENCRYPTION => return self.heard_encryption(node, &head, &frame.bulk),
+            SITE => return self.heard_site(node, &frame.bulk, clock.now()),
             LOG_END => self.tell_log_end(connection, &head),
             STANDINGS => return self.tell_standings(node, &head, &frame.bulk, clock.now()),
-            _ => self.snapshots.asked_for(connection, node, head),
+            _ => {
+                let replica = self.replica(GroupId(head.group));
+                let is_permitted =
+                    replica.is_none_or(|one| self.cluster.permits_peer(&one.machine, node));
+                self.snapshots
+                    .asked_for(connection, (node, is_permitted), head);
+            }
         }
         true
     }
@@ -326,6 +334,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.cluster.liveness.heard(node, incarnation, now);
         self.snapshots.fetches.peer_reset(node, now);
         self.comparisons.forget_answers_of(node);
+        self.locate_peer(connection, node);
         self.announce_encryption(node);
         self.tell_position(node);
         self.ask_clock(node, now);

@@ -30,6 +30,7 @@ use wal::Device;
 use crate::group::entry::LEVEL;
 use crate::group::replica::{Replica, Stamps};
 pub use crate::operations::{NODES, ORDER};
+use crate::peers::placement::Placement;
 use crate::shard::Shard;
 use crate::shard::members::newest_target;
 use crate::turn::reply::Position;
@@ -94,6 +95,18 @@ pub struct Progress {
     pub refused: Option<String>,
 }
 
+/// The whole reply to [`ORDER`]. A client that reads it as [`Progress`] ignores the placement.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Placed {
+    /// The progress of the core's groups.
+    #[serde(flatten)]
+    pub progress: Progress,
+    /// The facts about the node that residency depends on. An older version reports none.
+    #[serde(default)]
+    pub placement: Placement,
+}
+
 /// The reason why a target configuration is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -104,6 +117,14 @@ pub enum OrderError {
     /// The target's format level is too low for membership changes, or too high for this version.
     #[error("the format level must be between {LEVEL_OF_MEMBERS} and {LEVEL}, but is {0}")]
     Level(u8),
+    /// The rules forbid the place of the node with this id.
+    #[error(
+        "the rules forbid the site or the address of node {0}, or demand keys that it lacks; check its `location` and `--keys`"
+    )]
+    OutsideResidency(u32),
+    /// The voters would be at the first number of sites, and a rule demands copies at the second.
+    #[error("the voters would be at {0} sites, but a rule demands copies at {1}")]
+    TooFewSites(usize, u8),
 }
 
 /// Encodes the body of an [`ORDER`] request that applies `target` to the groups whose numbers are
@@ -136,6 +157,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             return Ok(());
         }
         membership.accepts(target)?;
+        self.check_residency(replica, target)?;
         let level_of = |node| self.cluster.peers.get(node).map_or(0, |peer| peer.level);
         let knows = |node| node == self.setup.node || level_of(node) >= target.level;
         if membership.is_election_quorum(knows) && membership.is_commit_quorum(knows) {
@@ -162,7 +184,12 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 return true;
             }
             (CORE, NODES) => Some(serde_json::to_vec(&self.nodes())),
-            (CORE, ORDER) => self.ordered(body, now).as_ref().map(serde_json::to_vec),
+            (CORE, ORDER) => self.ordered(body, now).map(|progress| {
+                serde_json::to_vec(&Placed {
+                    progress,
+                    placement: self.placement(),
+                })
+            }),
             _ => return false,
         };
         let replies = &mut self.turn.replies;

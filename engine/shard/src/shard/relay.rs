@@ -66,6 +66,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             && !member.damaged
             && !append.repaired
             && is_up(*relay)
+            && self.cluster.permits_peer(&replica.machine, *relay)
             && replica.raft.membership().is_commit_quorum(is_elsewhere);
         is_relayed.then_some((*relay, first))
     }
@@ -80,12 +81,14 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         now: Time,
     ) -> Result<(), PacketError> {
         let message = packet::decode(packet, &received.bulk, &mut self.turn.stash)?;
-        let entries = self.turn.stash.make_contiguous();
+        let (entries, machine) = (
+            self.turn.stash.make_contiguous(),
+            &self.groups.replicas[slot as usize].machine,
+        );
+        let mut receivers = label.receivers.clone();
+        receivers.retain(|node| self.cluster.permits_peer(machine, *node));
         for peer in self.cluster.peers.iter_mut() {
-            if from == label.leader
-                && label.receivers.contains(&peer.node)
-                && peer.connection.is_some()
-            {
+            if from == label.leader && receivers.contains(&peer.node) && peer.connection.is_some() {
                 push_packet(
                     peer,
                     GroupId(received.group),

@@ -56,6 +56,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
 
     fn send_outbound(&mut self, now: Time) {
         let mut outbound = std::mem::take(&mut self.turn.outbound);
+        outbound.retain(|(to, slot, message)| !self.withholds(*to, *slot, message, now));
         self.pack_relayed(&mut outbound, now);
         for (to, slot, message) in outbound.drain(..) {
             let replica = &self.groups.replicas[slot as usize];
@@ -148,6 +149,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let Body::Append(append) = &waiting.message.body else {
             return;
         };
+        if self.withholds(waiting.to, waiting.slot, &waiting.message, now) {
+            return;
+        }
         let entries: Option<Vec<Entry>> = records.iter().map(entry_of).collect();
         let Some(entries) = entries.filter(|entries| fits(append, entries)) else {
             self.give_back(waiting.to, waiting.slot, &waiting.message, now);

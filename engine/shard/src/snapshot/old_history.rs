@@ -206,7 +206,7 @@ impl OldHistories {
         conditions.has_previous_store = offloading
             .store()
             .is_some_and(|store| store.has_previous_store());
-        conditions.may_upload = led.is_some() && !context.cluster.encryption.withholds_uploads();
+        conditions.may_upload = led.is_some() && context.cluster.may_upload(&replica.machine);
         conditions.disk_bytes_max = self
             .disk_bytes_max
             .map(|bytes| bytes / context.setup.groups);

@@ -218,8 +218,13 @@ enum FileLookup {
 
 impl Snapshots {
     /// Queues a peer's request for an entry or for part of a file, or answers "busy" if the queue
-    /// is full.
-    pub(crate) fn asked_for(&mut self, connection: ConnectionId, node: NodeId, head: FetchHead) {
+    /// is full or the peer is not permitted to have the group's data.
+    pub(crate) fn asked_for(
+        &mut self,
+        connection: ConnectionId,
+        (node, is_permitted): (NodeId, bool),
+        head: FetchHead,
+    ) {
         let ask = Ask {
             connection,
             node,
@@ -229,7 +234,7 @@ impl Snapshots {
         };
         let serves = &mut self.serves;
         let waiting = serves.waiting.len() + serves.reading.len() + serves.ready.len();
-        if waiting < limits::SERVE_QUEUE_MAX {
+        if waiting < limits::SERVE_QUEUE_MAX && is_permitted {
             serves.waiting.push_back(ask);
         } else if serves.ready.len() < 2 * limits::SERVE_QUEUE_MAX {
             serves.answer(ask, PartStatus::Busy, Bytes::new());

@@ -101,7 +101,7 @@ impl Snapshots {
             let (group, index) = (replica.group.0, upload.manifest.last.index.0);
             let stored = replica.files.sealed.stored().all().last();
             if (replica.raft.role(), replica.raft.term()) != (Role::Leader, upload.term)
-                || context.cluster.encryption.withholds_uploads()
+                || !context.cluster.may_upload(&replica.machine)
             {
                 offloading.order(group, Order::AbandonState);
                 abandoned.push(slot);

@@ -7,7 +7,8 @@
 //!   still waits.
 
 use net::demand::Demand;
-use raft::ids::{GroupId, Index, Time};
+use raft::caller;
+use raft::ids::{Index, Time};
 use raft::state_machine::{Command, StateMachine};
 
 use crate::clock::Clock;
@@ -16,7 +17,7 @@ use crate::group::receipt::Receipt;
 use crate::group::replica::{Asked, Replica, Request, Stamps};
 use crate::limits;
 use crate::mutants::{Mutant, is_planted};
-use crate::turn::reply::{Held, Position, Replies};
+use crate::turn::reply::{Held, Position, Replies, Status};
 
 /// The minimum bytes that an entry counts for when the backlog is estimated, which accounts for the
 /// fixed cost of applying it.
@@ -111,7 +112,9 @@ pub(crate) fn apply_entries<M: StateMachine>(
         scratch.clear();
         replica.time.applies(entry.head.time.get());
         raise(&mut replica.machine, &mut replica.level, entry.head.level);
-        if entry.head.kind() == EntryKind::Command {
+        let is_command = entry.head.kind() == EntryKind::Command;
+        let is_unnamed = is_command && caller::is_missing(&replica.machine, entry.head.operation);
+        if is_command {
             replica.machine.apply_for(
                 entry.head.asker(),
                 Command {
@@ -129,22 +132,21 @@ pub(crate) fn apply_entries<M: StateMachine>(
             replica.files.received(&receipt);
         }
         replica.applied = index;
-        if let Some(asked) = replica.take_asked(index) {
-            let stamps = Stamps {
-                applied: clock.now(),
-                ..asked.stamps
-            };
-            let position = Position {
-                index,
-                term: replica.raft.term(),
-                leader: replica.raft.leader(),
-            };
-            answer(
-                replies,
-                Asked { stamps, ..asked },
-                position,
-                std::mem::take(scratch),
-            );
+        let sites = replica.machine.take_sites();
+        match replica.take_asked(index) {
+            Some(asked) if is_unnamed => {
+                replies.refuse(
+                    asked.connection,
+                    &asked.head,
+                    Status::Busy,
+                    replica.raft.leader(),
+                );
+            }
+            Some(mut asked) => {
+                asked.stamps.applied = clock.now();
+                answer(replies, replica, (asked, sites), std::mem::take(scratch));
+            }
+            None => {}
         }
     }
     replica.reach(replica.level);
@@ -168,19 +170,36 @@ pub(crate) fn lags<M>(replica: &Replica<M>) -> bool {
         })
 }
 
-/// Queues the reply to a write, or holds it back if the client demanded more copies of the entry.
+/// Queues the reply to a write, or holds it back if its client or the state machine demands more
+/// copies of the entry.
 #[inline]
-fn answer(replies: &mut Replies, asked: Asked, position: Position, body: Vec<u8>) {
-    match Demand::decode(asked.head.group) {
-        Some((Demand::Durable(durability), group)) => replies.held.push(Held {
-            group: GroupId(group),
-            durability,
-            asked,
-            position,
-            body,
-        }),
-        _ => replies.answer(asked.connection, &asked.head, position, body, asked.stamps),
+fn answer<M>(
+    replies: &mut Replies,
+    replica: &Replica<M>,
+    (asked, sites): (Asked, u8),
+    body: Vec<u8>,
+) {
+    let position = Position {
+        index: asked.index,
+        term: replica.raft.term(),
+        leader: replica.raft.leader(),
+    };
+    let durability = match Demand::decode(asked.head.group) {
+        Some((Demand::Durable(durability), _)) => Some(durability),
+        _ => None,
+    };
+    if durability.is_none() && sites == 0 {
+        return replies.answer(asked.connection, &asked.head, position, body, asked.stamps);
     }
+    let group = replica.group;
+    replies.held.push(Held {
+        group,
+        durability,
+        sites,
+        asked,
+        position,
+        body,
+    });
 }
 
 /// Raises a state machine's format level if `level` is above `told`, which tracks the highest level

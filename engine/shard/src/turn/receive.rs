@@ -61,7 +61,7 @@ pub enum Received {
 /// Parses the head of a request. Returns `None` if it is malformed.
 #[must_use]
 pub fn parse(frame: &Frame) -> Option<RequestHead> {
-    RequestHead::decode(&frame.head).ok()
+    RequestHead::decode(RequestHead::split_name(&frame.head).0).ok()
 }
 
 /// Validates one request for `replica`, and then refuses or queues it. A local read is answered in

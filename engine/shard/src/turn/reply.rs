@@ -33,11 +33,13 @@ pub struct Replies {
     pub counts: ReplyCounts,
 }
 
-/// A reply that is held back until its entry has as many copies as the client demanded.
+/// A reply that is held back until its entry has as many copies as the client demands, at as many
+/// sites as the state machine does.
 #[derive(Debug)]
 pub(crate) struct Held {
     pub(crate) group: GroupId,
-    pub(crate) durability: Durability,
+    pub(crate) durability: Option<Durability>,
+    pub(crate) sites: u8,
     pub(crate) asked: Asked,
     pub(crate) position: Position,
     pub(crate) body: Vec<u8>,

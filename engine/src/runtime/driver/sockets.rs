@@ -157,6 +157,10 @@ impl Transport for Sockets {
         }
     }
 
+    fn remote_address(&self, connection: ConnectionId) -> Option<std::net::IpAddr> {
+        self.tcp.borrow().remote_address(connection)
+    }
+
     fn own_address(&self) -> OwnAddress {
         self.tcp.borrow().own_address()
     }

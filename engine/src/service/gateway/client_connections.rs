@@ -26,6 +26,7 @@ use net::tls::credentials::Protocol;
 use net::tls::fault::Fault;
 use net::tls::stream::{Reception, Wire};
 use net::write_queue::{WriteQueue, write_some};
+use raft::caller::Caller;
 use raft::ids::Time;
 use rustc_hash::FxHashMap;
 
@@ -50,6 +51,8 @@ struct ClientConnection {
     /// The time since which the socket has accepted no output, if it is blocked.
     stalled_since: Option<Time>,
     proven: bool,
+    /// The name in the connection's certificate.
+    caller: Option<Caller>,
     /// The reason why the connection needs a certificate although some local users do not.
     stranger: Option<Stranger>,
     /// The kernel may have more to read.
@@ -72,6 +75,8 @@ pub struct ClientConnections {
     pub ready: VecDeque<ClientConnectionId>,
     /// Closed connections that the coordinator has to learn of.
     pub gone: Vec<ClientConnectionId>,
+    /// The holder of the certificate of the connection that was read last, which may have closed since.
+    pub(crate) last_reader: Option<Caller>,
 }
 
 impl ClientConnections {
@@ -87,6 +92,7 @@ impl ClientConnections {
             reception: None,
             ready: VecDeque::new(),
             gone: Vec::new(),
+            last_reader: None,
         }
     }
 
@@ -176,6 +182,7 @@ impl ClientConnections {
             half_since: None,
             stalled_since: None,
             proven: false,
+            caller: None,
             stranger,
             readable: true,
         });
@@ -271,7 +278,8 @@ impl ClientConnections {
     /// Reads from a connection, up to its quota for one turn, and appends the complete messages to
     /// `frames`.
     pub fn read(&mut self, id: ClientConnectionId, now: Time, frames: &mut Vec<Frame>) {
-        let Some(connection) = self.get(id) else {
+        let place = self.places[id.place as usize].as_mut();
+        let Some(connection) = place.filter(|connection| connection.id.turn == id.turn) else {
             return;
         };
         let mut taken = 0;
@@ -286,7 +294,9 @@ impl ClientConnections {
                     }
                     if let Some(holder) = connection.wire.holder().filter(|_| !connection.proven) {
                         connection.id.origin = origin_of_name(&holder);
+                        connection.caller = Caller::new(&holder.to_string());
                     }
+                    self.last_reader = connection.caller;
                     connection.reader.filled(count);
                     connection.heard_at = now;
                     taken += count;

@@ -42,6 +42,7 @@ use net::tigerbeetle::message::{Envelope, Message, Pong, Reason, Request};
 use net::tigerbeetle::older::Older;
 use net::tigerbeetle::operation::REGISTER;
 use net::tigerbeetle::reader::Frame;
+use raft::caller::Caller;
 use raft::ids::Time;
 use rustc_hash::FxHashMap;
 use transaction::regions::Regions;
@@ -168,6 +169,9 @@ pub struct Coordinator {
     /// The wall-clock time in nanoseconds since the Unix epoch. It is used for replies whose
     /// answers carry no timestamp.
     wall: u64,
+    /// The caller of the next client request, and whether any request has had one.
+    next_caller: Option<Caller>,
+    has_callers: bool,
 }
 
 impl Coordinator {
@@ -215,6 +219,8 @@ impl Coordinator {
             looked_at: None,
             is_looking: false,
             wall: 1,
+            next_caller: None,
+            has_callers: false,
         }
     }
 
@@ -241,6 +247,27 @@ impl Coordinator {
     /// Writes a warning to the node's log. Lines of the same `kind` share one rate limit.
     pub(crate) fn say(&self, kind: &'static str, text: String) {
         self.counters.say(Severity::Warning, kind, 0, text);
+    }
+
+    /// Says from whom the messages and requests come that the coordinator gets from now on.
+    pub const fn act_for(&mut self, caller: Option<Caller>) {
+        self.has_callers |= caller.is_some();
+        self.next_caller = caller;
+    }
+
+    /// Returns the caller whose name must accompany the [`Effect::Ask`] with this id in its head.
+    #[must_use]
+    pub fn caller_of(&self, id: u64) -> Option<Caller> {
+        let in_flight = self
+            .sub_requests
+            .get(&id)
+            .filter(|_| self.has_callers)?
+            .in_flight;
+        match self.in_flight.get(&in_flight) {
+            Some(request) => request.caller,
+            // The coordinator renews the intents of all its callers in its own name.
+            None => Some(Caller::RESOLVER),
+        }
     }
 
     /// Sets the wall-clock time, in nanoseconds since the Unix epoch.
@@ -438,7 +465,8 @@ impl Coordinator {
         let shape = shape_of(request.operation);
         self.in_flight.insert(
             id,
-            ClientRequest::new(connection, (envelope.release, older), request, shape, body),
+            ClientRequest::new(connection, (envelope.release, older), request, shape, body)
+                .by(self.next_caller),
         );
         self.under_way.insert(request.client, id);
         self.update_open();

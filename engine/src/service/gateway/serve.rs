@@ -1,7 +1,7 @@
 //! The gateway's event loop: reads connections that are ready, carries out the coordinator's
 //! actions, and sleeps until the next event.
 //!
-//! - One thread, one poll, no lock. Without clients it sleeps until one connects.
+//! It has one thread and one poll, and without clients it sleeps until one connects.
 
 use std::io::ErrorKind;
 use std::net::IpAddr;
@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use mio::net::TcpListener;
 use mio::{Events, Interest, Poll, Token, Waker};
+use net::tigerbeetle::message::Message;
 use raft::ids::Time;
 
 use crate::config::Layout;
@@ -24,8 +25,8 @@ use crate::service::gateway::client_connections::ClientConnections;
 use crate::service::gateway::coordinator::notes::Note;
 use crate::service::gateway::coordinator::{Coordinator, Effect};
 use crate::service::gateway::counters::Counters;
-use crate::service::gateway::limits;
 use crate::service::gateway::upstreams::{Question, Upstreams};
+use crate::service::gateway::{delegates, limits};
 use crate::service::region::abroad::Abroad;
 
 const LISTENER: Token = Token(usize::MAX);
@@ -238,8 +239,14 @@ impl EventLoop {
                 break;
             };
             self.connections.read(connection, now, &mut frames);
+            let holder = self.connections.last_reader;
             let connection = self.connections.identified(connection);
             for frame in frames.drain(..) {
+                let delegate = match (holder, &frame.announced.message) {
+                    (None, Message::Request(request)) => delegates::caller_of(request.client),
+                    _ => None,
+                };
+                self.coordinator.act_for(holder.or(delegate));
                 self.coordinator
                     .message(connection, frame, now, &mut self.effects);
             }
@@ -347,9 +354,10 @@ impl EventLoop {
                 } => {
                     let upstream = self.upstreams.of(place, core);
                     let question = Question { head, body, crc };
+                    let caller = self.coordinator.caller_of(head.id);
                     if self
                         .upstreams
-                        .ask(upstream, question, self.poll.registry(), now)
+                        .ask_for(caller, upstream, question, self.poll.registry(), now)
                     {
                         self.touched.push(upstream);
                     } else {

@@ -25,6 +25,7 @@ use net::tls::name::Holder;
 use net::tls::stream::{Reception, Wire};
 use net::transport::Frame;
 use net::write_queue::write_some;
+use raft::caller::Caller;
 use raft::ids::{NodeId, Time};
 use rustc_hash::FxHashMap;
 
@@ -52,16 +53,22 @@ pub struct Question {
 
 impl Question {
     /// Converts the request to the frame that a core would receive from a socket.
-    fn frame(self, now: Time) -> Frame {
+    fn frame(self, caller: Option<Caller>, now: Time) -> Frame {
         Frame {
             kind: Kind::REQUEST,
-            head: Bytes::copy_from_slice(&self.head.encode()),
+            head: [&self.head.encode(), name_of(&caller).as_bytes()]
+                .concat()
+                .into(),
             bulk: self.body,
             bulk_crc: self.crc,
             began_at: now.0,
             arrived_at: now.0,
         }
     }
+}
+
+fn name_of(caller: &Option<Caller>) -> &str {
+    caller.as_ref().map_or("", Caller::as_str)
 }
 
 /// A connection that is open or being opened.
@@ -86,7 +93,7 @@ pub struct Upstream {
     /// The channel to a core of this node, used in place of a connection.
     channel: Option<GatewayChannel>,
     redial_at: Time,
-    waiting: VecDeque<Question>,
+    waiting: VecDeque<(Question, Option<Caller>)>,
     in_flight: usize,
     /// The body size of each unanswered request in the channel, by request id.
     behind: FxHashMap<u64, usize>,
@@ -224,7 +231,7 @@ impl Upstreams {
         };
         let mute = self.upstreams.iter_mut().filter(is_mute);
         let unsent = mute.flat_map(|upstream| upstream.waiting.drain(..));
-        unsent.map(|question| question.head.id).collect()
+        unsent.map(|question| question.0.head.id).collect()
     }
 
     /// Sets the TLS configuration for connections that are opened later.
@@ -316,6 +323,18 @@ impl Upstreams {
     /// Queues a request on an upstream, connecting first if necessary. Returns false if there is no
     /// connection and none can be opened yet.
     pub fn ask(&mut self, at: usize, question: Question, registry: &Registry, now: Time) -> bool {
+        self.ask_for(None, at, question, registry, now)
+    }
+
+    /// Acts as [`Self::ask`] for a caller. Its name never goes to another region.
+    pub(crate) fn ask_for(
+        &mut self,
+        caller: Option<Caller>,
+        at: usize,
+        question: Question,
+        registry: &Registry,
+        now: Time,
+    ) -> bool {
         let token = Token(self.base + at);
         let upstream = &mut self.upstreams[at];
         let is_there = upstream.channel.is_some() || upstream.connection.is_some();
@@ -339,7 +358,9 @@ impl Upstreams {
             }
         }
         upstream.silent_since.get_or_insert(now);
-        upstream.waiting.push_back(question);
+        upstream
+            .waiting
+            .push_back((question, caller.filter(|_| upstream.region.is_none())));
         true
     }
 
@@ -510,7 +531,7 @@ impl Upstream {
         };
         let mut bytes: usize = self.behind.values().sum();
         let mut count = 0;
-        for Question { head, body, .. } in &self.waiting {
+        for (Question { head, body, .. }, _) in &self.waiting {
             let is_full = bytes > 0 && bytes + body.len() > limits::CHANNEL_BYTES_MAX;
             if is_full || self.behind.len() >= limits::IN_FLIGHT_PER_UPSTREAM {
                 break;
@@ -523,7 +544,7 @@ impl Upstream {
             channel.ask(
                 self.waiting
                     .drain(..count)
-                    .map(|question| question.frame(now)),
+                    .map(|(question, caller)| question.frame(caller, now)),
             );
         }
     }
@@ -558,14 +579,18 @@ impl Upstream {
             }
             self.refused = None;
             while self.in_flight < limits::IN_FLIGHT_PER_UPSTREAM
-                && let Some(Question { head, body, crc }) = self.waiting.front()
+                && let Some((Question { head, body, crc }, caller)) = self.waiting.front()
             {
                 let bulk = if body.is_empty() {
                     &[][..]
                 } else {
                     std::slice::from_ref(body)
                 };
-                if connection.session.request(head, bulk, *crc).is_err() {
+                if connection
+                    .session
+                    .request_for(name_of(caller), head, bulk, *crc)
+                    .is_err()
+                {
                     break;
                 }
                 self.waiting.pop_front();

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use ledger::operations::Operation;
 use ledger::status::CreateResult;
+use raft::caller::Caller;
 use raft::ids::Time;
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -19,6 +20,7 @@ use crate::service::ledger_client::slot::{Pending, Slot};
 #[derive(Debug)]
 pub(super) struct Ask {
     pub(super) operation: u8,
+    pub(super) caller: Option<Caller>,
     /// The events that have no result yet, or the body of a read.
     pub(super) elements: Vec<u8>,
     pub(super) slot: Arc<Slot>,
@@ -41,6 +43,7 @@ impl Ask {
         let pending = Pending::of(Arc::clone(&slot));
         let ask = Self {
             operation,
+            caller: None,
             elements,
             slot,
             calls_max: usize::MAX,

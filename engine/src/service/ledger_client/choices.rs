@@ -79,6 +79,7 @@ impl LedgerClient {
             reader: Arc::clone(&worker),
             worker,
             cluster: None,
+            caller: None,
         };
         client
             .lookup_accounts(&[])?

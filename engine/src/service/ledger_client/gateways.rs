@@ -14,14 +14,17 @@ use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 use net::tigerbeetle::Release;
 use net::tigerbeetle::message::{Envelope, Message, Ping, Request};
+use net::tigerbeetle::operation::REGISTER;
 use net::tigerbeetle::reader::Reader;
 use net::tls::credentials::Protocol;
 use net::tls::stream::Wire;
+use raft::caller::Caller;
 use raft::ids::Time;
 
 use crate::network::addresses::place::Place;
 use crate::network::tls::Tls;
 use crate::service::gateway::coordinator::{IS_READING, READING};
+use crate::service::gateway::delegates::Delegation;
 use crate::service::gateway::limits::{REDIAL_NS, SILENT_NS};
 use crate::service::region::host_name::HostName;
 
@@ -43,6 +46,7 @@ struct Open {
     request: Request,
     bytes: Vec<u8>,
     sent_at: Time,
+    _delegation: Option<Delegation>,
 }
 
 /// An answer from a gateway: the id of the client that it is for, the message, and its body.
@@ -86,7 +90,13 @@ impl Gateways {
     }
 
     /// Queues a request; `turn` sends it.
-    pub(super) fn request(&mut self, request: Request, body: &[u8], now: Time) {
+    pub(super) fn request(
+        &mut self,
+        request: Request,
+        caller: Option<Caller>,
+        body: &[u8],
+        now: Time,
+    ) {
         let header = Message::Request(request).encode(&self.envelope, body);
         let bytes = [&header[..], body].concat();
         if let Some(connection) = &mut self.connection {
@@ -95,9 +105,12 @@ impl Gateways {
                 connection.heard_at = now;
             }
         }
+        self.open.remove(&request.client);
+        let caller = caller.or((request.operation == REGISTER).then_some(Caller::LOCAL));
         self.open.insert(
             request.client,
             Open {
+                _delegation: caller.map(|caller| Delegation::new(request.client, caller)),
                 request,
                 bytes,
                 sent_at: now,

@@ -4,7 +4,7 @@
 //! - The worker uses the gateway's request coordinator, which splits, retries and joins requests.
 //! - A session has at most one request in flight, so the worker uses several sessions, called lanes
 //!   here.
-//! - Calls are sent in order. Consecutive waiting calls of the same operation share a request.
+//! - Calls are sent in order. Consecutive waiting calls of the same operation and caller share a request.
 //! - If no session can be registered, or every node refuses permanently, all waiting calls fail at
 //!   once.
 //! - A read that nobody waits for is dropped, and the cores stop working on it.
@@ -501,7 +501,7 @@ impl Work {
                     <= BODY_BYTES_MAX
                 && (results + more) * shape.result_bytes + trailer(shape.result_bytes)
                     <= BODY_BYTES_MAX;
-            let kind = |ask: &Ask| (ask.operation, ask.calls_max);
+            let kind = |ask: &Ask| (ask.operation, ask.calls_max, ask.caller);
             let same = asks.first().is_none_or(|first| kind(first) == kind(next));
             if !(asks.is_empty() || fits && same && asks.len() < next.calls_max) {
                 break;
@@ -534,8 +534,9 @@ impl Work {
             latency: 0,
             checksum: 0,
         };
+        let caller = lane.asks.first().and_then(|ask| ask.caller);
         if let Route::Gateways(gateways) = &mut self.route {
-            return gateways.request(request, &body, now);
+            return gateways.request(request, caller, &body, now);
         }
         let envelope = Envelope {
             cluster: self.cluster,
@@ -544,6 +545,7 @@ impl Work {
             replica: 0,
         };
         let (id, body) = (lane.id, body.into());
+        self.coordinator.act_for(caller);
         self.coordinator
             .request(id, envelope, request, body, now, &mut self.effects);
         self.act(now);
@@ -572,10 +574,14 @@ impl Work {
                         }
                         let upstream = self.upstreams.of(place, core);
                         let question = Question { head, body, crc };
-                        if self
-                            .upstreams
-                            .ask(upstream, question, self.poll.registry(), now)
-                        {
+                        let caller = self.coordinator.caller_of(head.id);
+                        if self.upstreams.ask_for(
+                            caller,
+                            upstream,
+                            question,
+                            self.poll.registry(),
+                            now,
+                        ) {
                             touched.push(upstream);
                         } else {
                             self.coordinator.unreachable(head.id, now);

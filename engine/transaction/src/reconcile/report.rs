@@ -110,7 +110,7 @@ pub enum Obstacle {
     NoSuspenseAccount(String, u32),
     /// The ledger of this region has refused the counter-entry for the transfer with this id.
     #[error(
-        "region {0} refuses the counter-entry for transfer {1} with {2}; check the limits and flags of its settlement and suspense accounts"
+        "region {0} refuses the counter-entry for transfer {1} with {2}; check the limits and flags of its settlement and suspense accounts, and the region's rules"
     )]
     Refused(String, u128, CreateTransferStatus),
 }

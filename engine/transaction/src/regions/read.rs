@@ -62,8 +62,7 @@ pub(super) fn regions(bytes: &[u8]) -> Result<Regions, MapError> {
     let table = DeTable::parse(&text).map_err(|error| {
         let line = source.line(error.span().unwrap_or(0..0));
         let written = text.lines().nth(line - 1).unwrap_or_default();
-        let is_curly =
-            written.contains(['\u{201c}', '\u{201d}', '\u{201e}', '\u{2018}', '\u{2019}']);
+        let is_curly = written.contains(syntax::CURLY_QUOTES);
         let fault = match syntax::invisible_character(written) {
             _ if is_curly => Fault::CurlyQuotes,
             Some(cause) => Fault::Syntax(cause),

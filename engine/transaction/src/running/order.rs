@@ -5,9 +5,9 @@ use ledger::status::CreateTransferStatus;
 use ledger::transaction::Context;
 
 use crate::mutants::{Mutant, is_planted};
-use crate::numbers;
 use crate::part::Part;
 use crate::running::{GIVEN_UP, RESTARTED, Reason, Running, Step};
+use crate::{address, numbers};
 
 /// The number of a chain's attempts that may ask other regions. Without this limit, a remote region
 /// that keeps holding the chain's ids could cause endless restarts.
@@ -50,6 +50,18 @@ impl Running {
     pub(crate) fn in_order(mut self, mut order: Order) -> Self {
         order.fingerprint = numbers::fingerprint(self.events.iter());
         self.order = Some(order);
+        self.with_outgoing()
+    }
+
+    /// Gives the gate the events that are for other regions.
+    fn with_outgoing(mut self) -> Self {
+        let abroad = self
+            .parts
+            .iter()
+            .filter(|part| part.is_abroad && part.group != address::NOWHERE);
+        let mut outgoing = Vec::from_iter(abroad.flat_map(|part| &part.places).copied());
+        outgoing.sort_unstable();
+        self.parts[self.gate].outgoing = outgoing;
         self
     }
 
@@ -91,7 +103,7 @@ impl Running {
                 contended: self.parts.iter().position(contended).or(order.contended),
                 ..order
             }),
-            ..Self::new(number, self.events.clone(), &groups, self.across)
+            ..Self::new(number, self.events.clone(), &groups, self.across).with_outgoing()
         })
     }
 

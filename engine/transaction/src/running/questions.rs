@@ -1,14 +1,14 @@
 //! The requests that an attempt sends in each of its steps.
 
 use ledger::instruction::operation;
-use ledger::transaction::{Context, DELEGATE, Reserve, Resolve, TELL, WITHDRAW};
+use ledger::transaction::{CONCEALED, Context, DELEGATE, Reserve, Resolve, TELL, WITHDRAW};
 use ledger::transfer::Transfer;
 use zerocopy::IntoBytes;
 
 use crate::decisions;
 use crate::mutants::{Mutant, is_planted};
 use crate::part::Part;
-use crate::running::{Running, Step};
+use crate::running::{Running, Step, is_confidential};
 
 /// A sub-request from one chain to one of its groups. The coordinator batches it with those of
 /// other chains.
@@ -90,7 +90,7 @@ impl Running {
 
     fn reserve(&self, at: usize, after: u64, follows: bool) -> Question {
         let part = &self.parts[at];
-        let events: Vec<Transfer> = match part.places.is_empty() {
+        let mut events: Vec<Transfer> = match part.places.is_empty() {
             true => vec![decisions::event(self.number)],
             false => part
                 .places
@@ -105,7 +105,10 @@ impl Running {
             events: (events.len() as u32).into(),
             ..Reserve::default()
         };
-        let head = head.with_context(self.context(at, follows));
+        let head = head
+            .with_context(self.context(at, follows))
+            .with_outgoing(part.outgoing.len() as u16);
+        events.extend(part.outgoing.iter().map(|&place| self.events[place]));
         Question {
             part: at,
             group: part.group,
@@ -167,7 +170,10 @@ impl Running {
                 Resolve::FOLLOWS
             });
         }
-        if self.order.is_some() && status != 0 {
+        let is_third_party = part.is_abroad && !part.places.contains(&event);
+        if self.order.is_some() && is_third_party && is_confidential(status) {
+            (resolve.event, resolve.status) = (0.into(), CONCEALED.into());
+        } else if self.order.is_some() && status != 0 {
             resolve = resolve.blaming(&self.events[event]);
         }
         self.resolving(at, &resolve)

@@ -3,8 +3,10 @@
 
 use std::sync::Arc;
 
+use raft::caller::{Caller, NAMED};
 use raft::ids::Index;
 use raft::old_history::{OldHistory, Recall};
+use raft::residency::Residency;
 use raft::sender::Sender;
 use raft::state_machine::QueryProgress;
 use raft::state_machine::{
@@ -168,6 +170,32 @@ impl StateMachine for Watched {
             kept.assign_group(group, groups);
             self.add_twin(Some(groups));
         }
+    }
+
+    fn needs_caller(&self, operation: u8) -> bool {
+        self.machine
+            .kept()
+            .is_some_and(|kept| kept.needs_caller(operation))
+    }
+
+    fn apply_named(&mut self, caller: Caller, command: Command<'_>, reply: &mut Vec<u8>) {
+        let (operation, payload) = (NAMED, &caller.name(command.operation, command.payload));
+        self.apply(
+            Command {
+                operation,
+                payload,
+                ..command
+            },
+            reply,
+        );
+    }
+
+    fn take_sites(&mut self) -> u8 {
+        self.machine.kept_mut().map_or(0, |kept| kept.take_sites())
+    }
+
+    fn residency(&self) -> Option<&dyn Residency> {
+        self.machine.kept()?.residency()
     }
 
     fn due_body(&self, operation: u8) -> Vec<u8> {

@@ -34,6 +34,9 @@ const LEDGERS_APART: u64 = 720_720;
 /// size, so that many such transfers fail, and their results depend on open chains.
 const SPENDING_MAX: u64 = 300;
 
+/// The code of every transfer that a payer sends.
+pub(super) const PAYMENT_CODE: u16 = 7;
+
 /// A payment: one transfer or a chain, each transfer with the group that keeps it.
 pub(super) type Events = Vec<(Scope, Transfer)>;
 
@@ -199,6 +202,23 @@ impl Bank {
         events
     }
 
+    /// Draws a payment that is either a lone pending transfer, or the post or the void of `hold`.
+    pub(super) fn hold_or_end(
+        &self,
+        home: usize,
+        number: u64,
+        hold: Option<(Scope, Transfer)>,
+        chance: &mut Chance,
+    ) -> Events {
+        let (scope, new) = self.transfer(home, home, chance);
+        let (scope, mut event) = match hold.filter(|_| chance.permille(500)) {
+            Some((scope, pending)) => (scope, resolution(&pending, chance)),
+            None => (scope, new.pending(0)),
+        };
+        event.id = transfer_id(number, 0).into();
+        vec![(scope, event)]
+    }
+
     /// Draws the start of a chain whose transfers have flags, or depend on balances or on each
     /// other. They are all in the region `home`, because other regions accept no flags.
     fn pattern(&self, home: usize, number: u64, pendings: &Events, chance: &mut Chance) -> Events {
@@ -337,11 +357,11 @@ fn transfer(scope: Scope, from: u64, to: u64, amount: u128) -> Transfer {
         credit_account_id: account_id(scope.group, to).into(),
         amount: amount.into(),
         ledger: ledger(scope).into(),
-        code: 7.into(),
+        code: PAYMENT_CODE.into(),
         ..Transfer::default()
     }
 }
 
-fn ledger(scope: Scope) -> u32 {
+pub(super) fn ledger(scope: Scope) -> u32 {
     ((scope.cluster as u64 + 1) * LEDGERS_APART + scope.group) as u32
 }

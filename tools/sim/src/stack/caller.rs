@@ -112,7 +112,12 @@ impl Caller {
         };
         let leader = self.leaders.get(&group).copied().unwrap_or(0);
         let core = (leader, placement::core_of(group, self.cores));
-        if !(self.wires).ask(core, head, Bytes::copy_from_slice(&call.ask.body), now) {
+        if !(self.wires).ask(
+            core,
+            (head, None),
+            Bytes::copy_from_slice(&call.ask.body),
+            now,
+        ) {
             call.again_at = now + 1;
         }
     }

@@ -283,7 +283,9 @@ impl Stack {
             {
                 Some(Ok(report)) => {
                     world.note_action(node, "reconciled");
-                    (disasters.report, disasters.needs_reconciliation) = (Some(report), false);
+                    // Rules may refuse a counter-entry, until the officers have changed them.
+                    disasters.needs_reconciliation = world.plan.has_rules() && !report.is_settled();
+                    disasters.report = Some(report);
                 }
                 Some(Err(_)) => world.note_action(node, "reconcile-interrupted"),
                 None => disasters.reconciling_at = slot.is_some().then_some(node),

@@ -13,6 +13,7 @@
 //! payments too. `isolation` checks the reasons for refusals, and the order within a request.
 
 mod balances;
+mod compliance;
 mod isolation;
 mod restored;
 
@@ -33,6 +34,7 @@ use raft::state_machine::StateMachine;
 use transaction::address;
 use zerocopy::FromBytes;
 
+use self::compliance::Compliance;
 use self::isolation::Requests;
 use crate::chance::Chance;
 use crate::federation::account_id;
@@ -82,6 +84,7 @@ struct Payment {
 pub(super) struct Payments {
     all: Vec<Payment>,
     requests: Requests,
+    compliance: Compliance,
     restored: BTreeSet<usize>,
     /// The changes that a reader had seen of a group, just before its cluster was restored.
     readers: Vec<(Scope, Vec<Change>)>,
@@ -128,6 +131,17 @@ impl Payments {
         let own = self.all[..end].iter().rev().filter(|one| one.home == home);
         let found = own.map(|one| left(&one.events)).find(|all| !all.is_empty());
         found.unwrap_or_default()
+    }
+
+    /// Picks one of the pending transfers that were payments of their own in the region `home`.
+    pub(super) fn any_hold(&self, home: usize, chance: &mut Chance) -> Option<(Scope, Transfer)> {
+        let own = self
+            .all
+            .iter()
+            .filter(|one| one.home == home && one.events.len() == 1);
+        let events = own.map(|one| one.events[0]);
+        let holds = Vec::from_iter(events.filter(|one| one.1.flags().has(TransferFlags::PENDING)));
+        (!holds.is_empty()).then(|| chance.pick(&holds))
     }
 
     /// Returns the transfer of a payment that has this id.
@@ -187,10 +201,11 @@ impl Payments {
         let mut events = payments.iter().flat_map(|number| &self.all[*number].events);
         let needs_idle_account = events.any(|(_, event)| event.flags().has(exclusive));
         for &number in payments {
-            let payment = &mut self.all[number];
             let own = results
-                .split_off(..payment.events.len())
+                .split_off(..self.all[number].events.len())
                 .expect("a result for each transfer");
+            self.judge_ruled_answer(world, number, own)?;
+            let payment = &mut self.all[number];
             let has = |status: S| {
                 own.iter()
                     .any(|result| result.status.get() == status.number())
@@ -279,6 +294,7 @@ impl Payments {
     ) {
         self.restored.insert(cluster);
         self.requests.went_back(cluster);
+        self.compliance.went_back(cluster);
         let all = self.all.iter_mut().enumerate();
         for (_, payment) in all.filter(|(number, _)| !complete.contains(number)) {
             let has_part_in = |is_it: &dyn Fn(usize) -> bool| {
@@ -373,6 +389,9 @@ impl Stack {
             let text = format!("restores and reconciliations end: not within {waited_ms} ms");
             return Some(Broken::Panicked(text));
         }
+        if let Some(broken) = world.lagging_rules() {
+            return Some(broken);
+        }
         let mut has_orphans = false;
         for scope in world.scopes() {
             let open = world.newest(scope, open_transactions).unwrap_or_default();
@@ -439,8 +458,10 @@ impl World {
         };
         stack.operator.is_closing = true;
         let began_at = self.now;
-        // A reconciliation reads the whole old history, one page after the other.
-        let settled_ns = SETTLED_NS * if self.plan.has_horizon() { 4 } else { 1 };
+        // A reconciliation reads the whole old history, one page after the other. Rules may make it
+        // do that twice.
+        let runs = 1 + u64::from(self.plan.has_rules());
+        let settled_ns = SETTLED_NS * if self.plan.has_horizon() { 4 * runs } else { 1 };
         while let Some(broken) = self
             .the_stack()
             .unrest(self, (self.now - began_at) / MILLISECOND)
@@ -459,6 +480,7 @@ impl World {
         }
         stack.payments.judge_readers(self)?;
         stack.payments.judge_isolation(self, &stack.bank)?;
+        stack.payments.judge_compliance(self, &stack.bank)?;
         if !self.plan.has_backup() {
             return stack.judge_reports(self);
         }

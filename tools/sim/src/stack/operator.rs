@@ -119,6 +119,10 @@ impl Stack {
             self.judge_backups(world)?;
             self.recover(world)?;
         }
+        if world.plan.has_rules() {
+            self.payments.watch_rules(world, &self.bank)?;
+            self.officiate(world);
+        }
         if world.is_calm {
             for node in std::mem::take(&mut self.operator.outdated) {
                 self.start_process(world, node);

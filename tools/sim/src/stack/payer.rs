@@ -217,6 +217,12 @@ impl Stack {
             payments.push(
                 match earlier.filter(|earlier| !payments.contains(earlier)) {
                     Some(earlier) => earlier,
+                    // These holds stay open so long that their accounts may be frozen meanwhile.
+                    None if world.plan.has_rules() && chance.permille(250) => {
+                        let hold = self.payments.any_hold(cluster, chance);
+                        let draw = |number| self.bank.hold_or_end(cluster, number, hold, chance);
+                        self.payments.add(cluster, draw)
+                    }
                     None => {
                         let pendings = self.payments.pendings(world, cluster);
                         let draw = |number| self.bank.payment(cluster, number, &pendings, chance);

@@ -35,7 +35,7 @@ pub(super) struct Process {
     wires: Wires,
     coordinator: Coordinator,
     effects: Vec<Effect>,
-    services: Services,
+    pub(super) services: Services,
     moments: Option<Moments>,
     /// The reconciliation that the operator runs on this node's machine.
     pub(super) reconciliation: Option<Reconciliation>,
@@ -178,7 +178,12 @@ impl Process {
                     ..
                 } => match place.checked_sub(self.members) {
                     Some(port) => self.ask_port(self.ports[port], head, body, now.0, mail),
-                    None if self.wires.ask((place, core), head, body, now.0) => {}
+                    None if self.wires.ask(
+                        (place, core),
+                        (head, self.coordinator.caller_of(head.id)),
+                        body,
+                        now.0,
+                    ) => {}
                     None => self.coordinator.unreachable(head.id, now),
                 },
                 Effect::Say {
@@ -196,7 +201,12 @@ impl Process {
         }
         for (target, head, body) in self.services.take_requests() {
             match target {
-                Target::Core(core) => drop(self.wires.ask(core, head, body, now.0)),
+                Target::Core(core) => drop(self.wires.ask(
+                    core,
+                    (head, self.services.caller_of(head.id)),
+                    body,
+                    now.0,
+                )),
                 Target::Port { cluster, tries } => {
                     let ports = self.ports.iter().filter(|(known, _)| *known == cluster);
                     if let Some(port) = ports.cycle().nth(tries) {

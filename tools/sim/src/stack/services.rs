@@ -11,11 +11,13 @@ use ledger::instruction::operation;
 use ledger::partners::PartnerPayment;
 use net::placement;
 use net::request::{Consistency, ReplyHead, RequestHead, Status};
+use raft::caller::Caller;
 use shard::shard::unfinished::UNFINISHED;
 use transaction::border::{self, Border, Verdict};
 use transaction::history_check::{HistoryCheck, Inquiry};
 use transaction::regions::Regions;
 use transaction::resolver::{Home, PATIENCE_NS, Resolver};
+use transaction::versions::VersionCarrier;
 use transaction::{Ask, address, decisions};
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, IntoBytes};
@@ -61,6 +63,10 @@ enum Work {
     Inquire(u64, Inquiry),
     /// Records a missing payment.
     Mark,
+    /// Carries the newest version of the rules to all groups.
+    Carry,
+    /// Sends a request of an officer.
+    Submit,
 }
 
 struct Job {
@@ -87,6 +93,8 @@ pub(super) struct Services {
     map: Option<Arc<Regions>>,
     is_founded: bool,
     checks: Vec<HistoryCheck>,
+    carrier: VersionCarrier,
+    has_rules: bool,
     leaders: BTreeMap<u64, usize>,
     jobs: BTreeMap<u64, Job>,
     calls: BTreeMap<u64, Call>,
@@ -112,6 +120,8 @@ impl Services {
             checks: (0..node.groups)
                 .map(|group| HistoryCheck::new(cluster as u32, group))
                 .collect(),
+            carrier: VersionCarrier::new(node.groups),
+            has_rules: world.plan.has_rules(),
             leaders: BTreeMap::new(),
             jobs: BTreeMap::new(),
             calls: BTreeMap::new(),
@@ -133,6 +143,20 @@ impl Services {
 
     pub(super) fn take_letters(&mut self) -> Vec<(Actor, Letter)> {
         std::mem::take(&mut self.letters)
+    }
+
+    /// Sends a request to this node's cluster, and ignores its answer.
+    pub(super) fn submit(&mut self, ask: Ask, now: u64) {
+        self.begin(Work::Submit, vec![ask], now);
+    }
+
+    /// Returns the name under which the call with this id is sent.
+    pub(super) fn caller_of(&self, id: u64) -> Option<Caller> {
+        match self.jobs.get(&self.calls.get(&id)?.job)?.work {
+            Work::Submit => None,
+            Work::Found | Work::Serve { .. } => Some(Caller::PEERING),
+            _ => Some(Caller::RESOLVER),
+        }
     }
 
     /// Repeats calls, gives up old ones, and begins the next round when it is due.
@@ -167,6 +191,15 @@ impl Services {
         // core.
         let cores = (0..groups.min(self.cores.into())).map(|group| read(group, UNFINISHED));
         self.begin(Work::ListUnfinished, cores.collect(), now);
+        if self.has_rules
+            && !self
+                .jobs
+                .values()
+                .any(|job| matches!(job.work, Work::Carry))
+        {
+            let ask = self.carrier.begin();
+            self.begin(Work::Carry, vec![ask], now);
+        }
         let Some(map) = self.map.clone() else {
             return;
         };
@@ -332,7 +365,12 @@ impl Services {
         let first = answers.first().map_or(&[][..], |answer| answer);
         match work {
             Work::Found => self.is_founded = true,
-            Work::Mark => {}
+            Work::Mark | Work::Submit => {}
+            Work::Carry => {
+                if let Ok(Some(ask)) = self.carrier.answered(first) {
+                    self.begin(Work::Carry, vec![ask], now);
+                }
+            }
             Work::Serve {
                 asker: (to, start),
                 head,

@@ -7,6 +7,7 @@ use net::frame::{Codec, Kind};
 use net::pool::Pool;
 use net::request::{ReplyHead, RequestHead};
 use net::session::Session;
+use raft::caller::Caller;
 
 use crate::client::Wire;
 use crate::network::{Machine, Network, Place};
@@ -21,10 +22,13 @@ const SILENT_NS: u64 = 3 * SECOND;
 /// A node's index in its cluster, and one of its cores.
 pub(super) type Core = (usize, u16);
 
+/// The head of a request, and the caller for whom it is sent.
+type Named = (RequestHead, Option<Caller>);
+
 struct Upstream {
     wire: Wire,
     /// Requests that wait for the handshake.
-    waiting: VecDeque<(RequestHead, Bytes)>,
+    waiting: VecDeque<(Named, Bytes)>,
     silent_since: Option<u64>,
 }
 
@@ -54,7 +58,7 @@ impl Wires {
     }
 
     /// Sends a request as soon as the stream is open. Returns false if none can be dialled.
-    pub(super) fn ask(&mut self, to: Core, head: RequestHead, body: Bytes, now: u64) -> bool {
+    pub(super) fn ask(&mut self, to: Core, head: Named, body: Bytes, now: u64) -> bool {
         if !self.upstreams.contains_key(&to) {
             let address = transport::address(self.members[to.0], to.1);
             let Some(end) = self.network.dial(self.place, self.machine, address) else {
@@ -108,11 +112,11 @@ impl Wires {
 impl Upstream {
     fn flush(&mut self, network: &Network) {
         while self.wire.session.welcome().is_some()
-            && let Some((head, body)) = self.waiting.pop_front()
+            && let Some(((head, caller), body)) = self.waiting.pop_front()
         {
             // A request that does not fit into the send queue is dropped, and repeated after its
             // timeout.
-            let _ = self.wire.request(&head, &body);
+            let _ = self.wire.request_for(caller, &head, &body);
         }
         self.wire.write(network);
     }

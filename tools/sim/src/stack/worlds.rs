@@ -71,6 +71,16 @@ const HORIZON_WORLDS: [World; 7] = [
     (1, 2, 0, Faults::Drawn),
 ];
 
+const RULES_WORLDS: [World; 7] = [
+    (1, 2, 0, Faults::Drawn),
+    (2, 1, 0, Faults::Drawn),
+    (1, 2, 0, Faults::Storm),
+    (1, 2, 0, Faults::Moving),
+    (1, 2, 0, Faults::None),
+    (2, 2, 1, Faults::Mild),
+    (3, 1, 0, Faults::Mild),
+];
+
 /// The worlds with a horizon in which clients use the workload `bank` without gateways. They read
 /// much, and their replicas fetch old history only from each other.
 const HORIZON_BANKS: [Faults; 4] = [Faults::Drawn, Faults::Storm, Faults::Moving, Faults::Mild];
@@ -83,6 +93,8 @@ const HORIZON_RATE: u64 = 40;
 pub(crate) fn cache_bytes(seed: u64) -> usize {
     let place = seed % (HORIZON_WORLDS.len() + HORIZON_BANKS.len()) as u64;
     let least = match HORIZON_WORLDS.get(place as usize) {
+        // These histories are longer, and a larger cache lets a reader ask for more pages at once.
+        _ if seed >= super::FIRST_RULES_SEED => return 8 << 20,
         Some((2.., ..)) => 1 << 20,
         _ => 128 << 10,
     };
@@ -100,6 +112,11 @@ pub(crate) fn with_horizon() -> Vec<Asked> {
     all.map(|asked| Asked { rate, ..asked }).collect()
 }
 
+/// Returns the worlds with rules. A seed selects one in the same way as in [`all`].
+pub(crate) fn with_rules() -> Vec<Asked> {
+    RULES_WORLDS.into_iter().map(world).collect()
+}
+
 /// Returns the worlds with backups. A seed selects one in the same way as in [`all`].
 pub(crate) fn with_backups() -> Vec<Asked> {
     BACKUP_WORLDS.into_iter().map(world).collect()
@@ -113,8 +130,18 @@ pub(crate) fn all() -> Vec<Asked> {
 /// Returns the world in which the exam runs a seed, chosen so that the planted bug is likely to
 /// show.
 pub(crate) fn of_exam(seed: u64, planted: Planted) -> Asked {
+    if let Some((own, _)) = focus(&planted).filter(|_| seed >= super::FIRST_RULES_SEED) {
+        return Asked {
+            planted,
+            ..world(own)
+        };
+    }
     if seed >= super::FIRST_HORIZON_SEED {
-        let mut worlds = with_horizon();
+        let mut worlds = if seed >= super::FIRST_RULES_SEED {
+            with_rules()
+        } else {
+            with_horizon()
+        };
         let drawn = worlds.swap_remove((seed % worlds.len() as u64) as usize);
         return Asked { planted, ..drawn };
     }
@@ -140,6 +167,7 @@ pub(super) fn focus(planted: &Planted) -> Option<(World, &'static [Action])> {
     use crate::plan::Mutant::{Backup, Books, Chains, Turn};
     Some(match planted.mutant? {
         Chains(X::NumberFromCounter) => ((2, 1, 0, Faults::Mild), &[Action::FoundAgain]),
+        Chains(X::CauseTravels) => ((3, 1, 0, Faults::None), &[]),
         Books(B::ImportedFlagCompared) => ((1, 2, 0, Faults::None), &[]),
         Books(B::MissingPaymentIgnored) | Chains(X::CursorUnchecked) => {
             ((2, 1, 0, Faults::Mild), &[Action::FoundAgain])

@@ -7,6 +7,7 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use tables::events::{Events, Options};
 use tables::fault::Fault;
+use tables::fields::Event;
 
 use super::booking::{self, Booked, Outcome};
 use super::{Amounts, Connection};
@@ -119,19 +120,24 @@ pub(super) fn run<T: Booked>(arguments: &Arguments, format: Format) -> Result<An
 }
 
 fn read<T: Booked>(arguments: &Arguments) -> Result<Events<T>, Failure> {
-    let (path, name) = match arguments.file.to_str() {
+    let mut options = Options::default();
+    (options.ledger, options.code) = (arguments.ledger, arguments.code);
+    (options.notation, options.is_exact) = (arguments.amounts.notation(), arguments.exact);
+    options.ignored.clone_from(&arguments.ignore);
+    read_file(&arguments.file, &options)
+}
+
+/// Reads the rows of a file, or of standard input if its name is `-`.
+pub(crate) fn read_file<T: Event>(file: &Path, options: &Options) -> Result<Events<T>, Failure> {
+    let (path, name) = match file.to_str() {
         Some("-") => (Path::new("/dev/stdin"), "standard input".to_owned()),
-        _ => (&*arguments.file, arguments.file.display().to_string()),
+        _ => (file, file.display().to_string()),
     };
     let bytes = wal::whole_file::read(path, FILE_BYTES_MAX).map_err(|error| {
         let fix = "check the path and its permissions, and split a file of more than 2 GiB";
         Failure::new(&usage::FILE_REFUSED, error.to_string(), &*name).with_fix(vec![fix.to_owned()])
     })?;
-    let mut options = Options::default();
-    (options.ledger, options.code) = (arguments.ledger, arguments.code);
-    (options.notation, options.is_exact) = (arguments.amounts.notation(), arguments.exact);
-    options.ignored.clone_from(&arguments.ignore);
-    tables::read(&bytes, &options).map_err(|faults| refusal(&faults, &name))
+    tables::read(&bytes, options).map_err(|faults| refusal(&faults, &name))
 }
 
 fn refusal(faults: &[Fault], file: &str) -> Failure {

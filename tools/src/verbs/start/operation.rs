@@ -57,9 +57,10 @@ pub(crate) struct Operation {
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     admin_names: Vec<String>,
 
-    /// Name of the node's location, which the console and the metrics show
+    /// Name of the node's site, which the console and the metrics show; the rules use the name that
+    /// the node was started with
     #[arg(long, value_name = "TEXT", value_parser = parse_location)]
-    location: Option<String>,
+    pub(super) location: Option<String>,
 
     /// Position of the node on the console's map, in degrees north and east, as in 50.1,8.7
     #[arg(long, value_name = "LAT,LON", value_parser = parse_coordinates, allow_hyphen_values = true)]

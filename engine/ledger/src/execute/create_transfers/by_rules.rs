@@ -15,8 +15,8 @@ use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::account_table::AccountRow;
 use crate::tables::totals::Counted;
 
-/// The number of events between the steps that prefetch a customer's sums. A customer is known only
-/// once the debit account has arrived, so two such steps must fit into the pipeline's last stage.
+/// The number of events between the steps that prefetch a customer's sums. Both steps need the row of
+/// the debit account, so they must fit into the pipeline's last stage.
 pub(super) const SUMS_AHEAD: usize = AHEAD / 2;
 
 impl TransferCreation<'_> {
@@ -56,6 +56,7 @@ impl TransferCreation<'_> {
         self.may_close(event)?;
         let mut facts = books.facts(event, movement.debit, movement.credit);
         facts.amount = movement.amount;
+        self.books.rules.totals.payer = movement.debit;
         let counted = self.books.rules.judge_transfer(self.digest, &facts, at)?;
         self.carry_out(event, &movement, ahead.id_hash);
         self.note_totals(event, ahead, counted);
@@ -137,7 +138,7 @@ impl TransferCreation<'_> {
         }
     }
 
-    /// Prefetches the sums of the events from `place` on, and the buckets of the events after those.
+    /// Prefetches the sums of the events of the next step, and the hints of the step after that.
     #[inline(never)]
     pub(super) fn prefetch_sums(&self, place: usize) {
         let books = &*self.books;
@@ -159,16 +160,18 @@ impl TransferCreation<'_> {
             {
                 continue;
             }
-            let keys = |first: usize| {
+            let payers = |step: usize| {
+                let first = place + step * SUMS_AHEAD;
                 let places = first..self.events.len().min(first + SUMS_AHEAD);
-                let accounts = places.filter_map(|place| self.ahead[place % PLACES].debit);
-                accounts.map(|row| match table.sum.per {
-                    Per::Owner => books.accounts.row(row).user_data_128,
-                    _ => books.accounts.row(row).id,
-                })
+                places.filter_map(|place| self.ahead[place % PLACES].debit)
             };
-            keys(place).for_each(|key| table.prefetch_row(key));
-            keys(place + SUMS_AHEAD).for_each(|key| table.prefetch_index(key));
+            payers(2).for_each(|payer| table.prefetch_hint(payer));
+            for payer in payers(1) {
+                table.prefetch_row(payer, || match table.sum.per {
+                    Per::Owner => books.accounts.row(payer).user_data_128,
+                    _ => books.accounts.row(payer).id,
+                });
+            }
         }
     }
 }

@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use net::frame::Kind;
 use net::inspect::{InspectHead, ReportHead, Topic};
-use net::request::{RequestHead, Status};
+use net::request::Status;
 use net::transport::{ConnectionId, Event, Frame, Outgoing, Remote, Transport};
 use serde_json::json;
 
@@ -120,7 +120,7 @@ impl<'a, T: Transport> Answering<'a, T> {
             Kind::INSPECT => InspectHead::decode(&frame.head)
                 .ok()
                 .map(|head| self.report(&head, meanwhile)),
-            Kind::REQUEST => RequestHead::decode(&frame.head).ok().map(|head| {
+            Kind::REQUEST => crate::turn::receive::parse(frame).map(|head| {
                 let mut reply = head.reply(Status::Unavailable);
                 reply.core = self.setup.core;
                 Outgoing::bare(Kind::REPLY, &reply.encode())
@@ -192,6 +192,7 @@ impl<'a, T: Transport> Answering<'a, T> {
 mod tests {
     use net::counters::Counters;
     use net::request::ReplyHead;
+    use net::request::RequestHead;
     use net::transport::SendError;
     use raft::ids::{NodeId, Time};
     use serde_json::Value;

@@ -102,6 +102,7 @@ pub(crate) fn troubles<D: Device, T: Transport, M: StateMachine>(
     shard.add_file_troubles(&mut found, replicas, &since);
     found.extend(of_repairs(shard, &since));
     found.extend(shard.encryption_troubles());
+    found.extend(shard.residency_troubles(now));
     let mut count = found.len() as u64;
     for replica in replicas {
         let own = of_replica(replica, now, &since).into_iter().flatten();

@@ -5,6 +5,8 @@
 
 use std::collections::VecDeque;
 
+use std::net::Ipv4Addr;
+
 use bytes::Bytes;
 use ledger::limits::SAFE_RETRIES_LEVEL;
 use net::request::{Consistency, ReplyHead, RequestHead};
@@ -12,6 +14,7 @@ use net::tigerbeetle::Release;
 use net::tigerbeetle::message::{Message, Reason, Reply, Request};
 use net::tigerbeetle::older::Older;
 use net::tigerbeetle::operation::{self, Shape};
+use raft::caller::Caller;
 use raft::ids::Time;
 use shard::sessions::{self, Outcome};
 use transaction::address;
@@ -19,7 +22,7 @@ use transaction::address;
 use crate::service::gateway::coordinator::plan::{self, Ask, Phase};
 use crate::service::gateway::coordinator::{ClientConnectionId, Coordinator, Effect, Known};
 use crate::service::gateway::limits;
-use crate::service::gateway::origins::Origin;
+use crate::service::gateway::origins::{Origin, origin_of};
 use crate::service::gateway::route::{self, Ledgers};
 
 /// The part of a client request that one group answers.
@@ -76,6 +79,7 @@ pub(super) struct ClientRequest {
     pub(super) connection: ClientConnectionId,
     /// The connection against whose limits the request counts.
     pub(super) opened_by: ClientConnectionId,
+    pub(super) caller: Option<Caller>,
     pub(super) request: Request,
     pub(super) body: Bytes,
     /// The ids of the current phase's sub-requests.
@@ -113,6 +117,7 @@ impl ClientRequest {
         Self {
             connection,
             opened_by: connection,
+            caller: None,
             request,
             body,
             sub_requests: Vec::new(),
@@ -128,6 +133,19 @@ impl ClientRequest {
             heard_at: Time(0),
             index: 0,
             time: 0,
+        }
+    }
+
+    pub(super) fn by(self, caller: Option<Caller>) -> Self {
+        Self { caller, ..self }
+    }
+
+    /// Returns the origin of the session that this request registers. A session that serves many callers
+    /// is registered for [`Caller::LOCAL`], and must not count as that of a local user.
+    fn new_origin(&self) -> Origin {
+        match self.caller {
+            Some(Caller::LOCAL) => origin_of(Ipv4Addr::LOCALHOST.into()),
+            _ => self.connection.origin,
         }
     }
 
@@ -169,7 +187,7 @@ impl Coordinator {
             return self.enter(
                 id,
                 Phase::Register,
-                vec![plan::register(in_flight.connection.origin)],
+                vec![plan::register(in_flight.new_origin())],
                 now,
                 out,
             );

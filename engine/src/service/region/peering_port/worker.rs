@@ -12,6 +12,7 @@ use ledger::transaction::reserves;
 use mio::Waker;
 use net::request::{RequestHead, Status};
 use net::transport::ConnectionId;
+use raft::caller::Caller;
 use raft::ids::GroupId;
 use transaction::border::{self, Verdict};
 use transaction::decisions;
@@ -77,6 +78,7 @@ impl Worker {
             client = client.with_tls(tls);
         }
         client.set_patience(PATIENCE);
+        client.act_for(Some(Caller::PEERING));
         Self {
             client,
             founds,

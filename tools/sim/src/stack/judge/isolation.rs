@@ -58,6 +58,9 @@ pub(super) struct Requests {
     all: Vec<Request>,
     /// For each group, the number after that of the latest change that was seen.
     seen: BTreeMap<Scope, u64>,
+    /// The payments that were part of a request for several groups, and so may have been reserved.
+    /// Each has, for each group, a number below which all changes had happened before that.
+    pub(super) reserved: BTreeMap<(Scope, usize), u64>,
 }
 
 impl Requests {
@@ -75,7 +78,13 @@ impl Requests {
             *seen = last.map_or(*seen, |last| last.number.get() + 1);
             (scope, *seen)
         };
-        let known = scopes.into_iter().map(known).collect();
+        let known: BTreeMap<Scope, u64> = scopes.into_iter().map(known).collect();
+        for (scope, number) in known.iter().filter(|_| known.len() > 1) {
+            for payment in payments {
+                let least = self.reserved.entry((*scope, *payment)).or_insert(*number);
+                *least = (*least).min(*number);
+            }
+        }
         self.all.push(Request {
             payer,
             home,
@@ -129,8 +138,9 @@ impl Payments {
             if let Some(id) = journal.foreign.iter().find(|id| !is_booked(**id)) {
                 return Err(broken(scope, *id, "it is a change that nobody asked for"));
             }
+            let denied = world.denied(scope)?;
             for request in &self.requests.all {
-                self.judge_request(request, scope, &journal)?;
+                self.judge_request(request, scope, (&journal, &denied))?;
             }
             self.judge_spent_ids(scope, &journal)?;
         }
@@ -154,12 +164,13 @@ impl Payments {
         })
     }
 
-    /// Checks the refusals and the order of a request's transfers in one group.
+    /// Checks the refusals and the order of a request's transfers in one group. `denied` has the ids
+    /// of the transfers that were refused for want of a right.
     fn judge_request(
         &self,
         request: &Request,
         scope: Scope,
-        journal: &Journal,
+        (journal, denied): (&Journal, &BTreeSet<u128>),
     ) -> Result<(), Broken> {
         let Some(known) = request.known.get(&scope) else {
             return Ok(());
@@ -170,7 +181,7 @@ impl Payments {
         let mut own: Vec<usize> = Vec::new();
         for judged in self.judged(request).filter(|one| one.scope == scope) {
             let id = judged.event.id.get();
-            if !self.is_true(&judged, journal, first, &own) {
+            if !denied.contains(&id) && !self.is_true(&judged, journal, first, &own) {
                 let how = "it was refused for a reason that the posted books never gave";
                 return Err(broken(scope, id, how));
             }

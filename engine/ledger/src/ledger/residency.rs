@@ -1,0 +1,29 @@
+//! Tells the shard where the group's data may be. A place must be permitted both by the version in
+//! force and by the one that waits, so that no version ever begins with its data in the wrong place.
+
+use std::net::IpAddr;
+
+use raft::residency::Residency;
+
+use crate::ledger::Ledger;
+use crate::tables::regime::Edition;
+
+impl Residency for Ledger {
+    fn permits_node(&self, site: &str, address: Option<IpAddr>, has_keys: bool) -> bool {
+        // A region that was restored at other sites could not otherwise commit the version that names them.
+        let all = self.books.rules.editions().map(Edition::policy);
+        let mut own = all.filter(|policy| self.cluster.is_none_or(|own| own == policy.cluster));
+        own.all(|one| {
+            one.residency.permits_node(site, address) && (has_keys || !one.residency.is_encrypted)
+        })
+    }
+
+    fn permits_store(&self, address: &str) -> bool {
+        let mut all = self.books.rules.editions();
+        all.all(|edition| edition.policy().residency.permits_store(address))
+    }
+
+    fn sites_max(&self) -> u8 {
+        self.books.rules.sites_max()
+    }
+}

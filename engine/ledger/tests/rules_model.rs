@@ -1,0 +1,367 @@
+//! A slow and simple reference model of the rules, written from the manual alone.
+//!
+//! It knows only accounts without limits, so every refusal comes from a rule or a right. It shares the
+//! data types of a policy with the ledger, and none of the code that evaluates them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ledger::account::Account;
+use ledger::status::{AmendmentStatus, CreateTransferStatus as S};
+use ledger::transfer::{Transfer, TransferFlags};
+use rules::facts::Field;
+use rules::numbers::Numbers;
+use rules::policy::{Conditions, Per, Policy, Rule};
+use rules::rights::Right;
+use rules::trail::Subject;
+
+pub(crate) const SECOND: u64 = 1_000_000_000;
+pub(crate) const DAY: u64 = 86_400 * SECOND;
+
+/// A sum: the number of its table, the customer and the day.
+type Key = (usize, u128, u64);
+
+#[derive(Clone)]
+struct Edition {
+    policy: Policy,
+    /// The number of each rule's table.
+    tables: Vec<usize>,
+}
+
+#[derive(Clone)]
+struct Pending {
+    transfer: Transfer,
+    expires: u64,
+    counted: Vec<(Key, Field)>,
+}
+
+#[derive(Clone, Default)]
+struct Money {
+    sums: BTreeMap<Key, u128>,
+    pendings: BTreeMap<u128, Pending>,
+}
+
+/// The expected answer to a transfer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Verdict {
+    pub(crate) status: u32,
+    /// The index of the rule that refuses it, and what the customer had used if that has a total.
+    pub(crate) rule: Option<(u16, Option<u128>)>,
+    pub(crate) sites: u8,
+}
+
+impl Verdict {
+    const fn of(status: S) -> Self {
+        Self {
+            status: status.number(),
+            rule: None,
+            sites: 0,
+        }
+    }
+
+    fn by(at: usize, rule: &Rule, used: Option<u128>) -> Self {
+        Self {
+            status: rule.answer.number(),
+            rule: Some((at as u16, used)),
+            sites: 0,
+        }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Model {
+    pub(crate) accounts: BTreeMap<u128, Account>,
+    in_force: Option<Edition>,
+    waiting: Option<Edition>,
+    tables: usize,
+    known_marks: BTreeSet<String>,
+    marks: BTreeSet<(u128, String)>,
+    money: Money,
+    now: u64,
+}
+
+fn value(field: Field, transfer: &Transfer) -> u128 {
+    match field {
+        Field::Amount => transfer.amount.get(),
+        Field::UserData128 => transfer.user_data_128.get(),
+        Field::UserData64 => transfer.user_data_64.get().into(),
+        _ => transfer.user_data_32.get().into(),
+    }
+}
+
+fn has(set: &Numbers, number: u32) -> bool {
+    set.ranges().any(|range| range.contains(&number))
+}
+
+impl Money {
+    fn end(&mut self, id: u128, posted: Option<u128>) {
+        let pending = self.pendings.remove(&id).expect("it is open");
+        for (key, field) in pending.counted {
+            let back = match posted {
+                None => value(field, &pending.transfer),
+                Some(amount) if field == Field::Amount => pending.transfer.amount.get() - amount,
+                Some(_) => 0,
+            };
+            self.sums.entry(key).and_modify(|sum| *sum -= back);
+        }
+    }
+}
+
+impl Model {
+    /// Lets time pass up to the start of a command.
+    pub(crate) fn advance(&mut self, now: u64) {
+        self.now = now;
+        let due = self
+            .money
+            .pendings
+            .iter()
+            .filter(|(_, one)| one.expires <= now);
+        for id in Vec::from_iter(due.map(|(id, _)| *id)) {
+            self.money.end(id, None);
+        }
+        if self
+            .waiting
+            .as_ref()
+            .is_some_and(|one| one.policy.from <= now)
+        {
+            self.in_force = self.waiting.take();
+        }
+        // Forgetting what cannot matter any more keeps the copy for a chain small.
+        let used = Vec::from_iter(self.editions().flat_map(|one| one.tables.clone()));
+        self.money
+            .sums
+            .retain(|key, _| used.contains(&key.0) && key.2 + 3 > now / DAY);
+    }
+
+    fn editions(&self) -> impl Iterator<Item = &Edition> {
+        self.in_force.iter().chain(&self.waiting)
+    }
+
+    pub(crate) fn version(&self) -> u64 {
+        self.in_force.as_ref().map_or(0, |one| one.policy.version)
+    }
+
+    pub(crate) fn pendings(&self) -> Vec<Transfer> {
+        self.money
+            .pendings
+            .values()
+            .map(|one| one.transfer)
+            .collect()
+    }
+
+    pub(crate) fn put(&mut self, policy: &Policy) {
+        let mut tables = Vec::new();
+        for rule in &policy.rules {
+            let summing = |rule: &Rule| (rule.name.clone(), rule.total.map(|total| total.sum));
+            let mut old = self
+                .editions()
+                .flat_map(|one| one.policy.rules.iter().zip(&one.tables));
+            let kept = old
+                .find(|(other, _)| summing(other) == summing(rule))
+                .map(|(_, table)| *table);
+            drop(old);
+            self.tables += 1;
+            tables.push(kept.unwrap_or(self.tables));
+            let marks = rule
+                .conditions()
+                .flat_map(|all| all.debit_marks.iter().chain(&all.credit_marks));
+            self.known_marks.extend(marks.cloned());
+        }
+        self.waiting = Some(Edition {
+            policy: policy.clone(),
+            tables,
+        });
+        self.advance(self.now);
+    }
+
+    fn may(&self, client: &str, right: Right, ledger: u32) -> bool {
+        let clients = self
+            .in_force
+            .as_ref()
+            .and_then(|one| one.policy.clients.as_ref());
+        clients.is_none_or(|all| {
+            all.iter()
+                .any(|one| one.client == client && has(one.ledgers(right), ledger))
+        })
+    }
+
+    fn key(&self, table: usize, rule: &Rule, account: u128) -> Key {
+        let sum = rule.total.expect("it has a total").sum;
+        let customer = if sum.per == Per::Owner {
+            self.accounts[&account].user_data_128.get()
+        } else {
+            account
+        };
+        let shift = i64::from(sum.calendar.offset_seconds) - i64::from(sum.calendar.seconds);
+        (
+            table,
+            customer,
+            self.now.saturating_add_signed(shift * SECOND as i64) / DAY,
+        )
+    }
+
+    pub(crate) fn amend(
+        &mut self,
+        client: &str,
+        subject: Subject,
+        account: u128,
+        name: &str,
+        value: u128,
+    ) -> AmendmentStatus {
+        let rights = [
+            (Subject::Mark, Right::Mark),
+            (Subject::Unmark, Right::Unmark),
+        ];
+        let right = rights
+            .iter()
+            .find(|one| one.0 == subject)
+            .map_or(Right::Count, |one| one.1);
+        if !self.may(client, right, self.accounts[&account].ledger.get()) {
+            return AmendmentStatus::AccountNotFound;
+        }
+        let rules = self
+            .editions()
+            .flat_map(|one| one.policy.rules.iter().zip(&one.tables));
+        let totals = rules.filter(|(rule, _)| rule.name == name && rule.total.is_some());
+        let keys = BTreeSet::from_iter(totals.map(|(rule, table)| self.key(*table, rule, account)));
+        match subject {
+            Subject::Count if !keys.is_empty() => keys
+                .into_iter()
+                .for_each(|key| *self.money.sums.entry(key).or_default() += value),
+            Subject::Mark if self.known_marks.contains(name) => {
+                _ = self.marks.insert((account, name.to_owned()))
+            }
+            Subject::Unmark if self.known_marks.contains(name) => {
+                _ = self.marks.remove(&(account, name.to_owned()))
+            }
+            _ => return AmendmentStatus::NameNotFound,
+        }
+        AmendmentStatus::Created
+    }
+
+    fn meets(&self, all: &Conditions, client: &str, transfer: &Transfer) -> bool {
+        let [debit, credit] = [transfer.debit_account_id, transfer.credit_account_id]
+            .map(|id| &self.accounts[&id.get()]);
+        let within =
+            |set: &Option<Numbers>, number: u32| set.as_ref().is_none_or(|set| has(set, number));
+        let marked = |names: &[String], account: &Account| {
+            names.is_empty()
+                || self
+                    .marks
+                    .iter()
+                    .any(|(id, name)| *id == account.id.get() && names.contains(name))
+        };
+        within(&all.ledgers, transfer.ledger.get())
+            && within(&all.codes, transfer.code.get().into())
+            && within(&all.debit_codes, debit.code.get().into())
+            && within(&all.credit_codes, credit.code.get().into())
+            && all
+                .amount_above
+                .is_none_or(|bound| transfer.amount.get() > bound)
+            && (all.clients.is_empty() || all.clients.iter().any(|name| name == client))
+            && marked(&all.debit_marks, debit)
+            && marked(&all.credit_marks, credit)
+    }
+
+    fn matching<'a>(
+        &'a self,
+        client: &'a str,
+        transfer: &'a Transfer,
+    ) -> impl Iterator<Item = (usize, (&'a Rule, &'a usize))> {
+        let rules = self
+            .in_force
+            .iter()
+            .flat_map(|one| one.policy.rules.iter().zip(&one.tables));
+        rules.enumerate().filter(move |(_, (rule, _))| {
+            let is_excepted = rule
+                .unless
+                .as_ref()
+                .is_some_and(|all| self.meets(all, client, transfer));
+            !rule.is_outgoing && self.meets(&rule.when, client, transfer) && !is_excepted
+        })
+    }
+
+    /// Executes one chain, and returns the verdict on each of its transfers.
+    pub(crate) fn chain(&mut self, client: &str, chain: &[Transfer]) -> Vec<Verdict> {
+        let (before, mut verdicts) = ((chain.len() > 1).then(|| self.money.clone()), Vec::new());
+        for (place, event) in chain.iter().enumerate() {
+            let verdict = if event.pending_id == 0 {
+                self.make(client, event)
+            } else {
+                self.resolve(client, event)
+            };
+            if verdict.status != S::Created.number() {
+                self.money = before.unwrap_or_else(|| std::mem::take(&mut self.money));
+                verdicts = vec![Verdict::of(S::LinkedEventFailed); chain.len()];
+                verdicts[place] = verdict;
+                break;
+            }
+            verdicts.push(verdict);
+        }
+        verdicts
+    }
+
+    fn make(&mut self, client: &str, event: &Transfer) -> Verdict {
+        if !self.may(client, Right::Pay, event.ledger.get()) {
+            return Verdict::of(S::DebitAccountNotFound);
+        }
+        let (mut counted, mut sites, is_pending) =
+            (Vec::new(), 0, event.flags().has(TransferFlags::PENDING));
+        for (at, (rule, table)) in self.matching(client, event) {
+            let lacks = rule.filled.iter().any(|field| value(*field, event) == 0)
+                || rule.empty.iter().any(|field| value(*field, event) != 0);
+            if rule.refuses || lacks || !rule.released_by.is_empty() && !is_pending {
+                return Verdict::by(at, rule, None);
+            }
+            if let Some(total) = rule.total {
+                let key = self.key(*table, rule, event.debit_account_id.get());
+                let used = self.money.sums.get(&key).copied().unwrap_or(0);
+                if used + value(total.sum.of, event) > total.most {
+                    return Verdict::by(at, rule, Some(used));
+                }
+                counted.push((key, total.sum.of));
+            }
+            sites = sites.max(rule.sites);
+        }
+        for (key, field) in &counted {
+            *self.money.sums.entry(*key).or_default() += value(*field, event);
+        }
+        if is_pending {
+            let expires = self.now + u64::from(event.timeout.get()) * SECOND;
+            self.money.pendings.insert(
+                event.id.get(),
+                Pending {
+                    transfer: *event,
+                    expires,
+                    counted,
+                },
+            );
+        }
+        Verdict {
+            sites,
+            ..Verdict::of(S::Created)
+        }
+    }
+
+    fn resolve(&mut self, client: &str, event: &Transfer) -> Verdict {
+        let pending = self.money.pendings[&event.pending_id.get()].transfer;
+        if !self.may(client, Right::Pay, pending.ledger.get()) {
+            return Verdict::of(S::PendingTransferNotFound);
+        }
+        let (posts, mut sites) = (event.flags().has(TransferFlags::POST_PENDING_TRANSFER), 0);
+        for (at, (rule, _)) in self.matching(client, &pending).filter(|_| posts) {
+            if rule.refuses
+                || !rule.released_by.is_empty()
+                    && !rule.released_by.iter().any(|name| name == client)
+            {
+                return Verdict::by(at, rule, None);
+            }
+            sites = sites.max(rule.sites);
+        }
+        self.money
+            .end(pending.id.get(), posts.then_some(event.amount.get()));
+        Verdict {
+            sites,
+            ..Verdict::of(S::Created)
+        }
+    }
+}

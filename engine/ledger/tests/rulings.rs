@@ -1,0 +1,449 @@
+//! Applies random versions of the rules, amendments and transfers to the ledger and to the reference
+//! model of the rules, and compares every answer and every explanation.
+//!
+//! It runs 200,000 events by default, and `LEDGER_EVENTS=10000000` sets their number.
+
+use ledger::account::Account;
+use ledger::amendment::Amendment;
+use ledger::instruction::operation::*;
+use ledger::limits::Limits;
+use ledger::status::{CreateTransferStatus, PutRulesStatus};
+use ledger::transfer::{Transfer, TransferFlags};
+use raft::caller::{Caller, NAMED};
+use raft::ids::Index;
+use raft::state_machine::{Command, StateMachine};
+use rand_chacha::ChaCha8Rng;
+use rand_core::SeedableRng;
+use rules::calendar::{Calendar, Every};
+use rules::facts::Field;
+use rules::judge::Cause;
+use rules::numbers::Numbers;
+use rules::policy::{Answer, Approver, Conditions, Per, Policy, Rule, Total};
+use rules::rights::{Right, Rights};
+use rules::trail::{Event, Record, Subject};
+use rules::version::{SigningKey, Version};
+use zerocopy::IntoBytes;
+
+use crate::aged::Aged;
+use crate::differential::Dice;
+use crate::rules_model::{DAY, Model, SECOND, Verdict};
+use crate::script::results;
+use crate::twin::Twin;
+
+const CLIENTS: [&str; 3] = ["client/a", "client/b", "local"];
+const MARKS: [&str; 3] = ["frozen", "watched", "unnamed"];
+const LEDGERS: u64 = 3;
+const ACCOUNTS: u64 = 8;
+const CREATED: u32 = CreateTransferStatus::Created.number();
+
+fn keys() -> [SigningKey; 3] {
+    [1, 2, 3].map(|seed| SigningKey::from_seed(&[seed; 32]))
+}
+
+fn signed(policy: &Policy, signers: &[SigningKey]) -> Vec<u8> {
+    let mut version = Version::new("", policy).expect("the policy is valid");
+    signers.iter().for_each(|key| version.sign(key));
+    version.encode()
+}
+
+fn empty_policy(version: u64) -> Policy {
+    let mut policy = Policy::default();
+    (policy.cluster, policy.version) = (1, version);
+    policy.approvers = Vec::from_iter(
+        keys()
+            .iter()
+            .zip(["a", "b", "c"])
+            .map(|(key, name)| Approver::new(name, key.public())),
+    );
+    policy
+}
+
+impl Dice {
+    fn numbers(&mut self, most: u64) -> Numbers {
+        let range = |_| {
+            let first = 1 + self.below(most) as u32;
+            first..=first + self.below(2) as u32
+        };
+        (0..2).map(range).collect()
+    }
+
+    fn conditions(&mut self) -> Conditions {
+        let mut all = Conditions::default();
+        for _ in 0..1 + self.below(3) {
+            match self.below(8) {
+                0 => all.ledgers = Some(self.numbers(LEDGERS)),
+                1 => all.codes = Some(self.numbers(6)),
+                2 => all.debit_codes = Some(self.numbers(5)),
+                3 => all.credit_codes = Some(self.numbers(5)),
+                4 => all.debit_marks.push(self.one_of(&MARKS[..2]).to_owned()),
+                5 => all.credit_marks.push(self.one_of(&MARKS[..2]).to_owned()),
+                6 => all.amount_above = Some(self.below(100).into()),
+                _ => all.clients.push(self.one_of(&CLIENTS).to_owned()),
+            }
+        }
+        all
+    }
+
+    fn rule(&mut self, place: u64) -> Rule {
+        let (mut rule, fields) = (Rule::default(), Field::ALL.map(|(_, field)| field));
+        (rule.name, rule.when) = (format!("rule {place}"), self.conditions());
+        (rule.unless, rule.answer) = (
+            self.once_in(3).then(|| self.conditions()),
+            self.one_of(&Answer::ALL).1,
+        );
+        match self.below(8) {
+            _ if place < 4 => {
+                // Most versions keep the way of summing, and with it the sums.
+                let kind = if self.once_in(4) {
+                    self.below(4)
+                } else {
+                    place
+                };
+                let mut calendar = Calendar::new(Every::Day);
+                (calendar.seconds, calendar.offset_seconds) =
+                    (kind as u32 * 20_000, 19_800 - kind as i32 * 18_000);
+                let (of, per) = (
+                    fields[kind as usize / 3 * 2],
+                    [Per::Owner, Per::Account][kind as usize % 2],
+                );
+                rule.total = Some(Total::new(of, per, calendar, self.below(3_000).into()));
+            }
+            0 => rule.refuses = true,
+            1 => rule.filled.push(self.one_of(&fields)),
+            2 => rule.empty.push(self.one_of(&fields[1..])),
+            3 => rule.released_by.push(self.one_of(&CLIENTS).to_owned()),
+            _ => rule.sites = 1 + self.below(5) as u8,
+        }
+        rule
+    }
+
+    fn policy(&mut self, version: u64, now: u64) -> Policy {
+        loop {
+            let mut policy = empty_policy(version);
+            policy.from = (now / SECOND + self.one_of(&[0, 0, 1, 5_000, 100_000])) * SECOND;
+            let count = self.one_of(&[0, 3, 6, 6, 12, 64]);
+            policy.rules = (0..count).map(|place| self.rule(place)).collect();
+            let rights = |client: &&str| {
+                Right::ALL
+                    .iter()
+                    .fold(Rights::new(client), |all, (_, right)| {
+                        all.with(*right, self.numbers(LEDGERS))
+                    })
+            };
+            let clients = CLIENTS[1..].iter().map(rights).collect();
+            policy.clients = self.once_in(4).then_some(clients);
+            // A rule that names clients may not have `released_by`.
+            policy.rules.retain(|rule| {
+                rule.released_by.is_empty() || rule.conditions().all(|all| all.clients.is_empty())
+            });
+            if policy.check().is_ok() {
+                return policy;
+            }
+        }
+    }
+
+    fn transfer(&mut self, id: u128, open: &mut Vec<Transfer>) -> Transfer {
+        if !open.is_empty() && self.once_in(5) {
+            let pending = open.swap_remove(self.below(open.len() as u64) as usize);
+            let (event, amount) = (Transfer::new(id, 0, 0), pending.amount.get());
+            return match self.once_in(3) {
+                true => event.voiding(pending.id.get()),
+                false => event
+                    .posting(pending.id.get())
+                    .with_amount(self.one_of(&[amount, amount / 2])),
+            };
+        }
+        let (ledger, debit) = (1 + self.below(LEDGERS), self.below(ACCOUNTS));
+        let [debit, credit] = [debit, (debit + 1 + self.below(ACCOUNTS - 1)) % ACCOUNTS]
+            .map(|at| u128::from(100 * ledger + at));
+        let mut event = Transfer::new(id, ledger as u32, 1 + self.below(6) as u16)
+            .between(debit, credit)
+            .with_amount(self.below(100).into());
+        event.user_data_128 = u128::from(self.below(3)).into();
+        (event.user_data_64, event.user_data_32) =
+            (self.below(90).into(), u32::from(self.once_in(3)).into());
+        if self.once_in(4) {
+            event.pending(self.one_of(&[1, 3_000, 30_000]))
+        } else {
+            event
+        }
+    }
+}
+
+/// A refusal that the ledger must be able to explain: the id, the client, the version and the verdict.
+type Refused = (u128, &'static str, u64, Verdict);
+
+struct Run {
+    dice: Dice,
+    twin: Twin,
+    /// A replica with a horizon, which gets the same commands.
+    aged: Option<Aged>,
+    model: Model,
+    now: u64,
+    last_id: u128,
+    versions: u64,
+    refused: Vec<Refused>,
+}
+
+impl Run {
+    fn new(seed: u64, has_horizon: bool) -> Self {
+        let limits = Limits {
+            chapter_rows: if has_horizon { 16 } else { 1_024 },
+            accounts_max: 100,
+            transfers_max: 1_000_000,
+            pendings_max: 10_000,
+            ..Limits::default()
+        };
+        let mut run = Self {
+            dice: Dice(ChaCha8Rng::seed_from_u64(seed)),
+            twin: Twin::new(limits, seed),
+            aged: has_horizon.then(|| Aged::new(limits, seed, 1 << 20, Some(0))),
+            model: Model::default(),
+            now: 20_000 * DAY,
+            last_id: 0,
+            versions: 0,
+            refused: Vec::new(),
+        };
+        run.twin.upgrade();
+        for (ledger, at) in
+            (1..=LEDGERS).flat_map(|ledger| (0..ACCOUNTS).map(move |at| (ledger, at)))
+        {
+            let mut account = Account::new(
+                (100 * ledger + at).into(),
+                ledger as u32,
+                1 + run.dice.below(5) as u16,
+            );
+            account.user_data_128 = u128::from(run.dice.below(5)).into();
+            run.model.accounts.insert(account.id.get(), account);
+        }
+        let accounts = Vec::from_iter(run.model.accounts.values().copied());
+        run.send("local", CREATE_ACCOUNTS, accounts.as_bytes());
+        run
+    }
+
+    fn send(&mut self, client: &str, operation: u8, body: &[u8]) -> Vec<u32> {
+        let payload = &Caller::new(client).expect("a name").name(operation, body);
+        let reply = self.twin.apply(Command {
+            index: Index(1),
+            time: self.now,
+            operation: NAMED,
+            payload,
+        });
+        if let Some(aged) = &mut self.aged {
+            aged.propose(self.now, NAMED, payload)
+                .expect("the store is there");
+        }
+        results(&reply)
+            .iter()
+            .map(|result| result.status.get())
+            .collect()
+    }
+
+    /// Sends one random command, and returns the number of its events.
+    fn step(&mut self) -> u64 {
+        // The fraction of a second grows, so no expiry and no end of a period lies within a command.
+        self.now += self.dice.one_of(&[0, 1, 500, 4_000]) * SECOND + 100_000;
+        self.model.advance(self.now);
+        let client = self.dice.one_of(&CLIENTS);
+        match self.dice.below(40) {
+            0 => {
+                self.versions += 1;
+                let policy = self.dice.policy(self.versions, self.now);
+                self.model.put(&policy);
+                assert_eq!(
+                    self.send("operator/x", PUT_RULES, &signed(&policy, &keys()[1..])),
+                    [CREATED]
+                );
+                1
+            }
+            1..=6 if self.versions > 0 => self.amend(client),
+            _ => self.pay(client),
+        }
+    }
+
+    fn amend(&mut self, client: &'static str) -> u64 {
+        let subject = self.dice.one_of(&[
+            Subject::Mark,
+            Subject::Unmark,
+            Subject::Unmark,
+            Subject::Count,
+        ]);
+        let (ledger, value) = (1 + self.dice.below(LEDGERS), self.dice.below(500).into());
+        let account = u128::from(100 * ledger + self.dice.below(ACCOUNTS));
+        let name = self.dice.one_of(if subject == Subject::Count {
+            &["rule 0", "rule 3", "rule 5"]
+        } else {
+            &MARKS
+        });
+        self.last_id += 1;
+        let event = Amendment::new(subject, self.last_id, (account, ledger as u32), name, value)
+            .expect("it is valid");
+        let expected = self.model.amend(client, subject, account, name, value);
+        assert_eq!(
+            self.send(client, AMEND_ACCOUNTS, event.as_bytes()),
+            [expected.number()],
+            "{event:?}"
+        );
+        1
+    }
+
+    fn pay(&mut self, client: &'static str) -> u64 {
+        let (mut events, mut verdicts, mut open) = (Vec::new(), Vec::new(), self.model.pendings());
+        for _ in 0..=self.dice.below(if self.aged.is_some() { 6 } else { 40 }) {
+            let first = events.len();
+            for last in (0..self.dice.one_of(&[1, 1, 1, 1, 1, 2, 3])).rev() {
+                self.last_id += 1;
+                let mut event = self.dice.transfer(self.last_id, &mut open);
+                event.flags |= u16::from(last > 0) * TransferFlags::LINKED.0;
+                events.push(event);
+            }
+            verdicts.extend(self.model.chain(client, &events[first..]));
+        }
+        // A ledger that was restored meanwhile has forgotten the demand, so only the old one is asked.
+        let restored = (self.twin.ledger.take_sites(), self.twin.restored).1;
+        let statuses = self.send(client, CREATE_TRANSFERS, events.as_bytes());
+        for ((event, verdict), status) in events.iter().zip(&verdicts).zip(&statuses) {
+            assert_eq!(
+                *status, verdict.status,
+                "{event:?} of {client}: {verdict:?}"
+            );
+            if ![CREATED, CreateTransferStatus::LinkedEventFailed.number()].contains(status) {
+                self.refused
+                    .push((event.id.get(), client, self.model.version(), *verdict));
+            }
+        }
+        let sites = verdicts.iter().map(|verdict| verdict.sites).max();
+        assert!(
+            statuses.len() == events.len()
+                && (restored != self.twin.restored || Some(self.twin.ledger.take_sites()) >= sites)
+        );
+        events.len() as u64
+    }
+}
+
+fn check_explanation(mut reply: &[u8], (id, client, version, verdict): Refused) {
+    let record = Record::take(&mut reply).unwrap_or_else(|| panic!("{id} has no explanation"));
+    let entry = record.entry().expect("it is valid");
+    let Event::Refusal(refusal) = entry.event else {
+        panic!("{entry:?}");
+    };
+    let used = if let Cause::Total { used } = refusal.cause {
+        Some(used)
+    } else {
+        None
+    };
+    assert_eq!(
+        (
+            refusal.facts.id,
+            &*entry.caller,
+            record.head.version.get(),
+            refusal.status,
+            refusal.rule.map(|rule| (rule, used)),
+            reply.len()
+        ),
+        (id, client, version, verdict.status, verdict.rule, 0)
+    );
+}
+
+#[test]
+fn the_ledger_and_the_model_agree() {
+    let wanted =
+        std::env::var("LEDGER_EVENTS").map_or(200_000, |text| text.parse().expect("a number"));
+    let (mut events, mut refusals, mut by_totals, mut restored) = (0, 0, 0, 0);
+    for seed in 0.. {
+        println!("seed {seed}");
+        let mut run = Run::new(seed, false);
+        events += (0..1_000).map(|_| run.step()).sum::<u64>();
+        for refused in &run.refused {
+            let mut reply = Vec::new();
+            run.twin
+                .ledger
+                .query(GET_REFUSALS, &refused.0.to_le_bytes(), &mut reply);
+            check_explanation(&reply, *refused);
+            by_totals += u64::from(refused.3.rule.is_some_and(|(_, used)| used.is_some()));
+        }
+        (refusals, restored) = (
+            refusals + run.refused.len() as u64,
+            restored + run.twin.restored,
+        );
+        if events >= wanted {
+            break;
+        }
+    }
+    println!("{events} events, {refusals} refusals, {by_totals} by totals, {restored} restores");
+    assert!(refusals < events / 2 && by_totals > events / 100 && restored > 0);
+}
+
+#[test]
+fn a_thousand_refusals_are_explained_after_a_restart_and_from_the_store() {
+    let mut run = Run::new(1, true);
+    while run.refused.len() < 1_000 {
+        run.step();
+    }
+    let aged = run.aged.as_mut().expect("it has one");
+    aged.settle();
+    aged.restart();
+    for refused in &run.refused {
+        let reply = aged
+            .read(GET_REFUSALS, &refused.0.to_le_bytes())
+            .expect("the store is there");
+        check_explanation(&reply, *refused);
+    }
+    assert!(
+        aged.ask(GET_RULES, &1_u64.to_le_bytes())
+            .expect("the store is there")
+            > 200
+    );
+    assert!(aged.store_reads > 0 && aged.report().horizon > 0);
+}
+
+#[test]
+fn only_the_next_version_with_two_signatures_of_the_last_approvers_is_accepted() {
+    use PutRulesStatus as P;
+    let (mut run, keys) = (Run::new(0, false), keys());
+    let mut put = |encoded: &[u8]| {
+        P::from_number(run.send("local", PUT_RULES, encoded)[0]).expect("a status")
+    };
+    let (first, mut second) = (empty_policy(1), empty_policy(2));
+    let once = signed(&first, &keys[..1]);
+    assert_eq!(put(&once), P::TooFewSignatures);
+    assert_eq!(
+        put(&[&once[..], &once[once.len() - 96..]].concat()),
+        P::TooFewSignatures,
+        "one signer twice"
+    );
+    let valid = signed(&first, &keys[..2]);
+    for at in 0..valid.len() {
+        let mut changed = valid.clone();
+        changed[at] ^= 1;
+        assert!(
+            matches!(put(&changed), P::Malformed | P::TooFewSignatures),
+            "byte {at}"
+        );
+    }
+    assert_eq!([put(&valid), put(&valid)], [P::Created, P::Exists]);
+    let strangers = [7, 8, 9].map(|seed| SigningKey::from_seed(&[seed; 32]));
+    second
+        .approvers
+        .iter_mut()
+        .zip(&strangers)
+        .for_each(|(one, key)| one.key = key.public());
+    assert_eq!(
+        put(&signed(&second, &strangers)),
+        P::TooFewSignatures,
+        "its own approvers"
+    );
+    assert_eq!(put(&signed(&empty_policy(3), &keys)), P::NotTheNextVersion);
+    assert_eq!(put(&signed(&second, &keys)), P::Created);
+    assert_eq!(put(&valid), P::NotTheNextVersion, "an old version");
+    assert_eq!(
+        put(&signed(&empty_policy(3), &keys)),
+        P::TooFewSignatures,
+        "former approvers"
+    );
+    run.twin.ledger.belong_to(2);
+    let elsewhere = Caller::LOCAL.name(PUT_RULES, &signed(&empty_policy(3), &strangers));
+    assert!(run.twin.ledger.admit(NAMED, &elsewhere).is_err());
+    run.twin.ledger.belong_to(1);
+    assert!(run.twin.ledger.admit(NAMED, &elsewhere).is_ok());
+}

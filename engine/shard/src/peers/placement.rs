@@ -1,0 +1,92 @@
+//! Where this node and its peers are, and whether a group's residency permits those places.
+//!
+//! A node states its own site. That stops mistakes, but not an administrator who states a wrong one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use raft::ids::{NodeId, Time};
+use raft::state_machine::StateMachine;
+use serde::{Deserialize, Serialize};
+
+use crate::mutants::{Mutant, is_planted};
+use crate::peers::cluster::Cluster;
+use crate::peers::encryption::DISK;
+
+/// The maximum size in bytes of a site's name.
+pub(crate) const SITE_BYTES_MAX: usize = 256;
+
+/// The facts about a node that residency depends on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Placement {
+    /// The name of the node's site, which is empty if it has none.
+    pub site: String,
+    /// The address of the node's object store, if it has one.
+    pub store: Option<String>,
+    /// True if the node encrypts its disk. The shard fills this in.
+    pub has_keys: bool,
+    /// The address at which the other nodes reach this one. The shard fills this in.
+    pub address: Option<IpAddr>,
+    /// True if the rules or the other nodes' keys forbid uploads. The shard fills this in.
+    pub withholds_uploads: bool,
+}
+
+/// One shard's knowledge of where the nodes are.
+#[derive(Default)]
+pub(crate) struct Placements {
+    pub(crate) own: Placement,
+    /// The site that each peer has told on its present connection.
+    pub(crate) sites: BTreeMap<NodeId, String>,
+    /// The address from which each peer has connected, or at which it was dialled.
+    pub(crate) addresses: BTreeMap<NodeId, IpAddr>,
+    /// The peers that have been told this node's site on their present connection.
+    pub(crate) informed: BTreeSet<NodeId>,
+    /// The peers and groups for which entries are withheld, each with the time since which they are.
+    pub(crate) withheld: BTreeMap<(NodeId, u32), Time>,
+    /// The groups whose residency forbids this node itself.
+    pub(crate) outside: BTreeSet<u32>,
+}
+
+impl Placements {
+    /// Returns the site of a node if it is known, where `own` is this node's id.
+    pub(crate) fn site_of(&self, own: NodeId, node: NodeId) -> Option<&str> {
+        match node == own {
+            true => Some(&self.own.site),
+            false => self.sites.get(&node).map(String::as_str),
+        }
+    }
+
+    /// Returns the number of different sites that these nodes are known to be at.
+    pub(crate) fn count_sites(&self, own: NodeId, nodes: impl Iterator<Item = NodeId>) -> usize {
+        BTreeSet::from_iter(nodes.filter_map(|node| self.site_of(own, node))).len()
+    }
+}
+
+impl Cluster {
+    /// Returns whether a peer may receive the entries and files of the group with this state machine.
+    #[inline]
+    pub(crate) fn permits_peer(&self, machine: &impl StateMachine, node: NodeId) -> bool {
+        machine.residency().is_none_or(|residency| {
+            let site = self.placements.sites.get(&node).map_or("", String::as_str);
+            let announced = self.encryption.peers.get(&node);
+            let has_keys = announced.is_some_and(|one| one.flags & DISK != 0);
+            residency.permits_node(
+                site,
+                self.placements.addresses.get(&node).copied(),
+                has_keys,
+            ) || is_planted(Mutant::ResidencyIgnored)
+        })
+    }
+
+    /// Returns whether this node's object store may receive the files of a group.
+    pub(crate) fn permits_store(&self, machine: &impl StateMachine) -> bool {
+        let both = machine.residency().zip(self.placements.own.store.as_ref());
+        both.is_none_or(|(residency, store)| residency.permits_store(store))
+    }
+
+    /// Returns whether this node may upload the files of a group.
+    pub(crate) fn may_upload(&self, machine: &impl StateMachine) -> bool {
+        !self.encryption.withholds_uploads() && self.permits_store(machine)
+    }
+}

@@ -1,0 +1,148 @@
+//! Carries each version of the rules from group 0, which has accepted it, to the other groups.
+//!
+//! Every node's resolver does this, and all steps are idempotent. A group checks the signatures
+//! itself, and takes the versions one by one, because each is signed by the approvers of the one before.
+//!
+//! A group's time is first advanced past that at which group 0 accepted the version. With a slow clock,
+//! a restore could otherwise give it a version that group 0 has lost.
+
+use ledger::instruction::operation::{ADOPT_RULES, CLOSE_TIME, GET_RULES};
+use ledger::regime::RulesState;
+use rules::trail::{Event, Record};
+use zerocopy::FromBytes;
+
+use crate::{Ask, Garbled};
+
+/// The request that is in flight.
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    /// Group 0 is asked for the number of its newest version.
+    Newest,
+    /// The current group is asked for the number of its own.
+    Own,
+    /// Group 0 is asked for the version that the current group needs next.
+    Fetch,
+    /// The current group's time is advanced past that of the version's record.
+    Close,
+    Adopt,
+}
+
+/// One node's progress in bringing all groups to the newest version.
+#[derive(Debug)]
+pub struct VersionCarrier {
+    groups: u64,
+    step: Step,
+    /// The number of group 0's newest version. All groups below `group` are known to have it.
+    newest: u64,
+    group: u64,
+    /// The number of the newest version of the current group.
+    own: u64,
+    fetched: Option<Fetched>,
+}
+
+/// The version that was fetched last.
+#[derive(Debug)]
+struct Fetched {
+    /// The number of the version that it follows.
+    after: u64,
+    accepted_at: u64,
+    encoded: Vec<u8>,
+}
+
+fn get_rules(group: u64, version: u64) -> Ask {
+    let (operation, body) = (GET_RULES, version.to_le_bytes().to_vec());
+    Ask {
+        group,
+        operation,
+        body,
+    }
+}
+
+impl VersionCarrier {
+    /// Creates the carrier for a cluster with this many groups.
+    #[must_use]
+    pub const fn new(groups: u64) -> Self {
+        Self {
+            groups,
+            step: Step::Newest,
+            newest: 0,
+            group: groups,
+            own: 0,
+            fetched: None,
+        }
+    }
+
+    /// Begins a round, and returns its first request. That one may be answered by any replica, and a
+    /// round needs no other unless there is a new version. A round may be abandoned at any time.
+    pub fn begin(&mut self) -> Ask {
+        self.step = Step::Newest;
+        get_rules(0, 0)
+    }
+
+    /// Takes the answer to the last request, and returns the next request if the round has one.
+    ///
+    /// # Errors
+    /// Fails if the answer is malformed, or if a group has not accepted a version.
+    pub fn answered(&mut self, answer: &[u8]) -> Result<Option<Ask>, Garbled> {
+        let state = || RulesState::read_from_prefix(answer).map_err(|_| Garbled);
+        match self.step {
+            Step::Newest if state()?.0.newest > self.newest => {
+                (self.newest, self.group) = (state()?.0.newest.get(), 1)
+            }
+            Step::Newest => {}
+            Step::Own if state()?.0.newest >= self.newest => {
+                (self.group, self.own) = (self.group + 1, u64::MAX)
+            }
+            Step::Own if state()?.0.newest == self.own => return Err(Garbled),
+            Step::Own => {
+                self.own = state()?.0.newest.get();
+                return Ok(Some(self.next_version()));
+            }
+            Step::Fetch => {
+                let record = Record::take(&mut state()?.1).ok_or(Garbled)?;
+                let Some(Event::Version { encoded, .. }) = record.entry().map(|it| it.event) else {
+                    return Err(Garbled);
+                };
+                self.fetched = Some(Fetched {
+                    after: self.own,
+                    accepted_at: record.head.time.get(),
+                    encoded,
+                });
+                return Ok(Some(self.next_version()));
+            }
+            Step::Close => {
+                self.step = Step::Adopt;
+                let body = self.fetched.as_ref().ok_or(Garbled)?.encoded.clone();
+                return Ok(Some(self.ask(ADOPT_RULES, body)));
+            }
+            // The group's state shows whether it has advanced, also if another node was faster.
+            Step::Adopt => {}
+        }
+        if matches!(self.step, Step::Newest) {
+            self.own = u64::MAX;
+        }
+        self.step = Step::Own;
+        if self.group >= self.groups {
+            self.fetched = None;
+            return Ok(None);
+        }
+        Ok(Some(get_rules(self.group, 0)))
+    }
+
+    fn next_version(&mut self) -> Ask {
+        let Some(fetched) = self.fetched.as_ref().filter(|it| it.after == self.own) else {
+            self.step = Step::Fetch;
+            return get_rules(0, self.own + 1);
+        };
+        self.step = Step::Close;
+        self.ask(CLOSE_TIME, fetched.accepted_at.to_le_bytes().to_vec())
+    }
+
+    const fn ask(&self, operation: u8, body: Vec<u8>) -> Ask {
+        Ask {
+            group: self.group,
+            operation,
+            body,
+        }
+    }
+}

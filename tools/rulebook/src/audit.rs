@@ -1,0 +1,260 @@
+//! Verifies the audit trails of all groups, and says what their records mean.
+//!
+//! A *checkpoint* is a time and one hash over the newest record of each group up to that time. Whoever
+//! keeps it outside of the cluster can later prove that no record before that time has changed, even
+//! against somebody who has rewritten a whole chain.
+
+use std::fmt;
+use std::str::FromStr;
+
+use engine::GroupId;
+use engine::changes::Source;
+use ledger::instruction::operation::CLOSE_TIME;
+use rules::trail::{Change, Event, Hash, Subject};
+use serde::Serialize;
+use zerocopy::FromBytes;
+use zerocopy::little_endian::U64;
+
+use crate::explanation;
+use crate::stored::{self, Accepted, ReadError, Recorded};
+use crate::words::{grouped, joined, moment};
+
+/// A summary of the audit trails up to a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Checkpoint {
+    time: u64,
+    hash: blake3::Hash,
+}
+
+impl fmt::Display for Checkpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.time, self.hash)
+    }
+}
+
+impl FromStr for Checkpoint {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parse = |(time, hash): (&str, &str)| {
+            Some(Self {
+                time: time.parse().ok()?,
+                hash: hash.parse().ok()?,
+            })
+        };
+        let parsed = text.trim().split_once('-').and_then(parse);
+        parsed
+            .ok_or("expected the whole checkpoint that an earlier `quorate rules log` has printed")
+    }
+}
+
+impl Checkpoint {
+    fn of(time: u64, newest: &[Option<Hash>]) -> Self {
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(&time.to_le_bytes());
+        newest
+            .iter()
+            .for_each(|hash| _ = hasher.update(&hash.unwrap_or_default()));
+        Self {
+            time,
+            hash: hasher.finalize(),
+        }
+    }
+}
+
+/// One record in words.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Line {
+    /// The time of the record, in nanoseconds since the Unix epoch.
+    pub time_ns: u64,
+    /// The group that has made the record.
+    pub group: u64,
+    /// One of `version`, `switch`, `mark`, `unmark`, `count`, `credit_limit`, `refusal` and `outgoing`.
+    pub kind: &'static str,
+    /// The caller that has caused the event, which is empty for a switch.
+    pub client: String,
+    /// The number of the version that has judged the event, or that the record is about.
+    pub version: u64,
+    /// What has happened.
+    pub text: String,
+}
+
+/// The result of verifying the audit trails.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Log {
+    /// The newest records after the given checkpoint, oldest first.
+    pub lines: Vec<Line>,
+    /// The number of all records after the given checkpoint.
+    pub new: u64,
+    /// The number of all records that were verified.
+    pub verified: u64,
+    /// The checkpoint to keep for the next time.
+    pub checkpoint: Checkpoint,
+}
+
+/// Returns a present time after which all further records and transfers of a cluster's groups lie.
+///
+/// # Errors
+/// Fails if a group does not answer.
+pub fn close_time(source: &mut impl Source, groups: u64) -> Result<u64, ReadError> {
+    (0..groups).try_fold(u64::MAX, |now, group| {
+        let closed = source.query(GroupId(group), CLOSE_TIME, &[0; 8])?;
+        Ok(now.min(
+            U64::read_from_bytes(&closed)
+                .map_err(|_| ReadError::Malformed(group))?
+                .get(),
+        ))
+    })
+}
+
+/// Verifies all records of a cluster with this many groups, and returns the newest `most` of those after
+/// the checkpoint `since`.
+///
+/// # Errors
+/// Fails if a record was altered or removed, or if the checkpoint does not match.
+pub fn log(
+    source: &mut impl Source,
+    groups: u64,
+    since: Option<Checkpoint>,
+    most: usize,
+) -> Result<Log, ReadError> {
+    let now = close_time(source, groups)?;
+    let (then, mut lines) = (since.map_or(0, |since| since.time), Vec::new());
+    let (mut new, mut verified, now) = (0, 0, now.max(then));
+    let [mut newest_now, mut newest_then] = [(); 2].map(|()| vec![None; groups as usize]);
+    for group in 0..groups {
+        let mut own = Vec::new();
+        stored::trail(source, group, |record| {
+            verified += 1;
+            for (time, newest) in [(now, &mut newest_now), (then, &mut newest_then)] {
+                let newest = &mut newest[group as usize];
+                *newest = newest.or((record.time <= time).then_some(record.hash));
+            }
+            if then < record.time && record.time <= now {
+                new += 1;
+                if own.len() < most {
+                    own.push(record);
+                }
+            }
+        })?;
+        lines.extend(own.into_iter().rev());
+        lines.sort_by_key(|record| record.time);
+        lines.drain(..lines.len().saturating_sub(most));
+    }
+    if since.is_some_and(|since| since != Checkpoint::of(then, &newest_then)) {
+        return Err(ReadError::NotTheCheckpoint(moment(then)));
+    }
+    let mut versions = explanation::Versions::default();
+    let lines = lines
+        .into_iter()
+        .map(|record| line(source, &mut versions, record))
+        .collect::<Result<_, _>>()?;
+    Ok(Log {
+        lines,
+        new,
+        verified,
+        checkpoint: Checkpoint::of(now, &newest_now),
+    })
+}
+
+fn line(
+    source: &mut impl Source,
+    versions: &mut explanation::Versions,
+    record: Recorded,
+) -> Result<Line, ReadError> {
+    let (client, version) = (record.entry.caller.clone(), record.version);
+    let (kind, text) = match &record.entry.event {
+        Event::Switch { from } => (
+            "switch",
+            format!(
+                "version {version} came into force; it is valid from {}",
+                moment(*from)
+            ),
+        ),
+        Event::Change(change) => changed(&client, change),
+        Event::Refusal(_) => ("refusal", versions.explain(source, &record)?.summary()),
+        Event::Outgoing {
+            transfer,
+            is_posted,
+        } => (
+            "outgoing",
+            format!(
+                "{client} sent transfer {} of payer {} abroad, where it was {}: {} from account {} to account {} in ledger {}, code {}, user data {}, {} and {}",
+                transfer.id,
+                transfer.debit.id,
+                if *is_posted { "posted" } else { "voided" },
+                grouped(transfer.amount),
+                transfer.foreign_debit.unwrap_or_default(),
+                transfer.credit.id,
+                transfer.ledger,
+                transfer.code,
+                transfer.user_data_128,
+                transfer.user_data_64,
+                transfer.user_data_32,
+            ),
+        ),
+        other => {
+            let accepted = Accepted::of(other.clone()).ok_or(ReadError::Malformed(record.group))?;
+            let (approvers, hash) = (
+                joined(&accepted.approved_by, "and"),
+                blake3::Hash::from(accepted.version.hash()),
+            );
+            (
+                "version",
+                format!(
+                    "{client} put version {version}, approved by {approvers}, with the hash {hash}"
+                ),
+            )
+        }
+    };
+    Ok(Line {
+        time_ns: record.time,
+        group: record.group,
+        kind,
+        client,
+        version,
+        text,
+    })
+}
+
+fn changed(client: &str, change: &Change) -> (&'static str, String) {
+    let Change {
+        account,
+        ledger,
+        name,
+        value,
+        ..
+    } = change;
+    let account = format!("account {account} in ledger {ledger}");
+    let case = if *value == 0 {
+        String::new()
+    } else {
+        format!(", in case {value}")
+    };
+    match change.subject {
+        Subject::Mark => (
+            "mark",
+            format!("{client} marked {account} as {name:?}{case}"),
+        ),
+        Subject::Unmark => (
+            "unmark",
+            format!("{client} removed the mark {name:?} from {account}{case}"),
+        ),
+        Subject::Count => (
+            "count",
+            format!(
+                "{client} added {} to the total {name:?} of {account}",
+                grouped(*value)
+            ),
+        ),
+        _ => (
+            "credit_limit",
+            format!(
+                "{client} set the credit limit of {account} to {}",
+                grouped(*value)
+            ),
+        ),
+    }
+}

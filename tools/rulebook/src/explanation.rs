@@ -1,0 +1,251 @@
+//! Explains a refusal: by which rule or missing right, under which version, and with which figures.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use engine::changes::Source;
+use engine::{CreateAccountStatus, CreateTransferStatus, GroupId};
+use ledger::instruction::operation::GET_REFUSALS;
+use ledger::status::AmendmentStatus;
+use rules::facts::Facts;
+use rules::judge::Cause;
+use rules::policy::Rule;
+use rules::trail::{Event, Record, Refusal, Subject};
+use serde::Serialize;
+
+use crate::stored::{self, Accepted, ReadError, Recorded};
+use crate::words::{self, grouped, joined, moment};
+
+/// The explanation of one refusal. Numbers of more than 32 bits are decimal strings, as in the HTTP API.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Explanation {
+    /// The id of the refused event.
+    pub id: String,
+    /// The kind of the event, such as `transfer` or `outgoing transfer`.
+    pub event: &'static str,
+    /// The client that has sent it.
+    pub client: String,
+    /// The time of the refusal, in nanoseconds since the Unix epoch.
+    pub timestamp: String,
+    /// The status that the client got.
+    pub status: &'static str,
+    /// The event's ledger.
+    pub ledger: u32,
+    /// The account that it would have debited or changed, or the payer of an outgoing transfer.
+    pub debit_account_id: String,
+    /// The account that it would have credited, or 0.
+    pub credit_account_id: String,
+    /// The amount that it would have moved.
+    pub amount: String,
+    /// The number of the version that has judged it.
+    pub version: String,
+    /// The approvers of that version.
+    pub approved_by: Vec<String>,
+    /// The name of the rule, unless a right was missing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rule: Option<String>,
+    /// What that rule said in that version.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rule_text: Option<String>,
+    /// The demand that the event has failed, with its figures.
+    pub cause: String,
+    /// The figures, if a total was exceeded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub total: Option<Figures>,
+    #[serde(skip)]
+    time: u64,
+}
+
+/// The figures of a total that a transfer would have exceeded.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Figures {
+    /// The owner or the account.
+    pub customer: String,
+    /// What the customer had used.
+    pub used: String,
+    /// What the transfer would have added.
+    pub asked: String,
+    /// The limit.
+    pub most: String,
+    /// The start of the period, in nanoseconds since the Unix epoch.
+    pub since: String,
+}
+
+impl Explanation {
+    fn ground(&self) -> String {
+        let ground = self
+            .rule
+            .as_ref()
+            .map_or("the rights".to_owned(), |rule| format!("rule {rule:?}"));
+        format!("{ground} of version {}", self.version)
+    }
+
+    pub(crate) fn summary(&self) -> String {
+        format!(
+            "{} {} of {} was refused by {}: {}",
+            self.event,
+            self.id,
+            self.client,
+            self.ground(),
+            self.cause
+        )
+    }
+
+    /// Returns the explanation as lines of text.
+    #[must_use]
+    pub fn text(&self) -> String {
+        let Self {
+            event,
+            id,
+            client,
+            status,
+            cause,
+            ..
+        } = self;
+        let rule = self
+            .rule_text
+            .as_ref()
+            .map_or_else(String::new, |text| format!("  {text}\n"));
+        format!(
+            "{event} {id} of {client} was refused at {} and answered {status}\n  {}, approved by {}\n  {cause}\n{rule}",
+            moment(self.time),
+            self.ground(),
+            joined(&self.approved_by, "and"),
+        )
+    }
+}
+
+/// Says which demand a transfer has failed at this time. `rule` is `None` if a right was missing.
+pub(crate) fn cause(cause: Cause, rule: Option<&Rule>, facts: &Facts, time: u64) -> String {
+    match (cause, rule.and_then(|rule| rule.total)) {
+        (Cause::Total { used }, Some(total)) => format!(
+            "{} {} had used {} of {} since {}, and asked for {}",
+            words::customer(total.sum.per),
+            total.sum.per.key(&facts.debit),
+            grouped(used),
+            grouped(total.most),
+            moment(total.sum.calendar.period(time).start),
+            grouped(total.sum.of.of(facts)),
+        ),
+        (Cause::NotFilled(field), _) => format!("its {} was zero", field.name()),
+        (Cause::NotEmpty(field), _) => format!(
+            "its {} was {}, and must be zero",
+            field.name(),
+            field.of(facts)
+        ),
+        (Cause::NotPending, _) => "it was not pending".to_owned(),
+        (Cause::NotReleaser, _) => "this client may not release the pending transfer".to_owned(),
+        (Cause::NoRight(right, ledger), _) => format!(
+            "the client may not {} ledger {ledger}",
+            words::action(right)
+        ),
+        _ => format!(
+            "it would have moved {} from account {} to account {} in ledger {}",
+            grouped(facts.amount),
+            facts.debit.id,
+            facts.credit.id,
+            facts.ledger
+        ),
+    }
+}
+
+/// Returns the names of a refusal's kind of event and of its status.
+fn names(refusal: &Refusal) -> (&'static str, Option<&'static str>) {
+    let of_transfer =
+        CreateTransferStatus::from_number(refusal.status).map(CreateTransferStatus::name);
+    let of_change = AmendmentStatus::from_number(refusal.status).map(AmendmentStatus::name);
+    match refusal.subject {
+        Subject::Transfer => ("transfer", of_transfer),
+        Subject::Resolution => ("post or void", of_transfer),
+        Subject::Outgoing => ("outgoing transfer", of_transfer),
+        Subject::Account => (
+            "account",
+            CreateAccountStatus::from_number(refusal.status).map(CreateAccountStatus::name),
+        ),
+        Subject::CreditLimit => ("credit limit", of_change),
+        Subject::Mark => ("mark", of_change),
+        Subject::Unmark => ("removal of a mark", of_change),
+        _ => ("count", of_change),
+    }
+}
+
+/// The versions that explanations have needed so far.
+#[derive(Default)]
+pub(crate) struct Versions(BTreeMap<u64, Accepted>);
+
+impl Versions {
+    pub(crate) fn explain(
+        &mut self,
+        source: &mut impl Source,
+        record: &Recorded,
+    ) -> Result<Explanation, ReadError> {
+        let malformed = || ReadError::Malformed(record.group);
+        let Event::Refusal(refusal) = &record.entry.event else {
+            return Err(malformed());
+        };
+        let accepted = match self.0.entry(record.version) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(place) => place.insert(
+                stored::version(source, record.group, record.version)?
+                    .1
+                    .ok_or_else(malformed)?,
+            ),
+        };
+        let rule = refusal.rule.map(|at| {
+            accepted
+                .version
+                .policy()
+                .rules
+                .get(usize::from(at))
+                .ok_or_else(malformed)
+        });
+        let (rule, facts, (event, status)) = (rule.transpose()?, &refusal.facts, names(refusal));
+        let total = match (refusal.cause, rule.and_then(|rule| rule.total)) {
+            (Cause::Total { used }, Some(total)) => Some(Figures {
+                customer: total.sum.per.key(&facts.debit).to_string(),
+                used: used.to_string(),
+                asked: total.sum.of.of(facts).to_string(),
+                most: total.most.to_string(),
+                since: total.sum.calendar.period(record.time).start.to_string(),
+            }),
+            _ => None,
+        };
+        Ok(Explanation {
+            id: facts.id.to_string(),
+            event,
+            client: record.entry.caller.clone(),
+            timestamp: record.time.to_string(),
+            status: status.ok_or_else(malformed)?,
+            ledger: facts.ledger,
+            debit_account_id: facts.debit.id.to_string(),
+            credit_account_id: facts.credit.id.to_string(),
+            amount: facts.amount.to_string(),
+            version: record.version.to_string(),
+            approved_by: accepted.approved_by.clone(),
+            rule: rule.map(|rule| rule.name.clone()),
+            rule_text: rule.map(words::rule),
+            cause: cause(refusal.cause, rule, facts, record.time),
+            total,
+            time: record.time,
+        })
+    }
+}
+
+/// Explains every refusal of an event with this id by a rule or for a missing right, in a cluster with
+/// this many groups. An event that may be sent again, such as an account, has its first refusal explained.
+///
+/// # Errors
+/// Fails if a group does not answer.
+pub fn why(source: &mut impl Source, groups: u64, id: u128) -> Result<Vec<Explanation>, ReadError> {
+    let (mut versions, mut found) = (Versions::default(), Vec::new());
+    for group in 0..groups {
+        let reply = source.query(GroupId(group), GET_REFUSALS, &id.to_le_bytes())?;
+        let mut rest = &reply[..];
+        while let Some(record) = Record::take(&mut rest) {
+            found.push(versions.explain(source, &Recorded::of(group, &record)?)?);
+        }
+    }
+    Ok(found)
+}

@@ -1,0 +1,147 @@
+//! Reads the versions and the audit trail that a cluster has stored.
+
+use engine::changes::Source;
+use engine::{ClientError, GroupId};
+use ledger::instruction::operation::{GET_RULES, GET_TRAIL};
+use ledger::regime::{RulesState, TrailFilter};
+use rules::trail::{Entry, Event, Hash, Record};
+use rules::version::Version;
+use zerocopy::{FromBytes, IntoBytes};
+
+/// The reason why a cluster's rules or its audit trail could not be read.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ReadError {
+    /// A request has failed, and can be repeated.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// The record at this position of a group is not the one that the next record names.
+    #[error("in group {0}, the record at position {1} has been altered or removed")]
+    Tampered(u64, u64),
+    /// The trail is a valid chain, but not the one of which the checkpoint was made.
+    #[error("the records up to {0} are not those of the checkpoint")]
+    NotTheCheckpoint(String),
+    /// A group has given an answer that this version cannot read.
+    #[error("the answer of group {0} is malformed; use the version that the nodes run")]
+    Malformed(u64),
+}
+
+/// A version that a group has accepted.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Accepted {
+    /// The version itself.
+    pub version: Version,
+    /// The names of the approvers who had signed it.
+    pub approved_by: Vec<String>,
+}
+
+impl Accepted {
+    pub(crate) fn of(event: Event) -> Option<Self> {
+        let Event::Version {
+            encoded,
+            approved_by,
+        } = event
+        else {
+            return None;
+        };
+        Some(Self {
+            version: Version::decode(&encoded)?,
+            approved_by,
+        })
+    }
+}
+
+/// Returns the state of a group's rules, and its oldest version that has at least this number. The
+/// number 0 asks for no version.
+///
+/// # Errors
+/// Fails if the group does not answer.
+pub fn version(
+    source: &mut impl Source,
+    group: u64,
+    number: u64,
+) -> Result<(RulesState, Option<Accepted>), ReadError> {
+    let reply = source.query(GroupId(group), GET_RULES, &number.to_le_bytes())?;
+    let (state, mut rest) =
+        RulesState::read_from_prefix(&reply).map_err(|_| ReadError::Malformed(group))?;
+    let accepted = Record::take(&mut rest).map(|record| Accepted::of(record.entry()?.event));
+    Ok((
+        state,
+        accepted
+            .map(|one| one.ok_or(ReadError::Malformed(group)))
+            .transpose()?,
+    ))
+}
+
+/// Returns the state of the region's rules and its newest version, which group 0 always has.
+///
+/// # Errors
+/// Fails if the group does not answer.
+pub fn newest(source: &mut impl Source) -> Result<(RulesState, Option<Accepted>), ReadError> {
+    let (state, _) = version(source, 0, 0)?;
+    Ok((state, version(source, 0, state.newest.get())?.1))
+}
+
+/// A record of the audit trail that has been verified.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Recorded {
+    /// The group that has made the record.
+    pub group: u64,
+    /// The number of the record's first row plus 1, which orders it among the group's changes.
+    pub position: u64,
+    /// The time of the record, in nanoseconds since the Unix epoch.
+    pub time: u64,
+    /// The number of the version that has judged the event, or that the record is about.
+    pub version: u64,
+    /// The record's hash.
+    pub hash: Hash,
+    /// What the record says.
+    pub entry: Entry,
+}
+
+impl Recorded {
+    pub(crate) fn of(group: u64, record: &Record<'_>) -> Result<Self, ReadError> {
+        Ok(Self {
+            group,
+            position: record.head.position.get(),
+            time: record.head.time.get(),
+            version: record.head.version.get(),
+            hash: record.hash(),
+            entry: record.entry().ok_or(ReadError::Malformed(group))?,
+        })
+    }
+}
+
+/// Passes each record of a group's trail to `each`, from the newest to the oldest, and verifies that
+/// each is the one that its successor names.
+///
+/// # Errors
+/// Returns `Tampered` at the first record that is not.
+pub fn trail(
+    source: &mut impl Source,
+    group: u64,
+    mut each: impl FnMut(Recorded),
+) -> Result<(), ReadError> {
+    let (state, _) = version(source, group, 0)?;
+    let (mut position, mut expected) = (state.trail_position.get(), state.trail_hash);
+    while position != 0 {
+        let reply = source.query(
+            GroupId(group),
+            GET_TRAIL,
+            TrailFilter::from_position(position).as_bytes(),
+        )?;
+        let mut rest = &reply[..];
+        loop {
+            let record = Record::take(&mut rest).filter(|record| record.hash() == expected);
+            let record = record.ok_or(ReadError::Tampered(group, position))?;
+            (position, expected) = (record.head.previous.get(), record.head.previous_hash);
+            each(Recorded::of(group, &record)?);
+            if rest.is_empty() {
+                break;
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,212 @@
+//! The compliance officers of the regions, who put versions of the rules and freeze accounts while
+//! payments go on. They send each request once through any node, so versions compete and get lost.
+//!
+//! Every version has the same rules, and differs in these points:
+//!
+//! - The total's limit rises with the version's number.
+//! - The clients may lack the right to pay in the region's last ledger.
+//! - In a world without faults, the residency may forbid one node.
+
+use std::fmt::Write;
+
+use ledger::amendment::Amendment;
+use ledger::instruction::operation::{AMEND_ACCOUNTS, PUT_RULES};
+use raft::ids::NodeId;
+use rulebook::file::File;
+use rulebook::keys;
+use rulebook::words::moment;
+use rules::trail::Subject;
+use rules::version::{SigningKey, Version};
+use transaction::Ask;
+use zerocopy::IntoBytes;
+
+use crate::chance::Chance;
+use crate::clock::WALL_START_NS;
+use crate::federation::account_id;
+use crate::plan::Plan;
+use crate::stack::bank::{CLOSED_ACCOUNT, PAYMENT_CODE, ledger};
+use crate::stack::{SECOND, Stack, worlds};
+use crate::verdict::Scope;
+use crate::world::World;
+
+/// A transfer above this amount needs copies at several sites.
+pub(super) const LARGE: u128 = 60;
+/// A transfer above this amount may not leave its region.
+pub(super) const ABROAD_MAX: u128 = 90;
+/// The node whose site some versions forbid.
+pub(super) const EXILE: NodeId = NodeId(2);
+/// The first id of an amendment, which is far above those of the payments.
+const FIRST_ID: u128 = 1 << 80;
+
+/// Returns the limit of each account's total under a version. In half of the runs most accounts reach it.
+pub(super) fn limit(seed: u64, version: u64) -> u128 {
+    Chance::named(seed, "limit").pick(&[150, 1_000]) * u128::from(1 + version)
+}
+
+/// Returns the number of sites that a large transfer needs. With two, the first two nodes share a site,
+/// so a commit is never enough by itself.
+pub(super) fn sites_demanded(plan: &Plan) -> usize {
+    let is_fixed = plan.asked.topology.clusters[0].spares == 0 && !plan.asked.faults.is_empty();
+    2 + usize::from(is_fixed && Chance::named(plan.seed, "sites").permille(500))
+}
+
+/// Returns the name of a node's site.
+pub(crate) fn site(plan: &Plan, node: NodeId) -> String {
+    match plan.asked.faults.is_empty() {
+        // The exile must have a site of its own.
+        true => format!("site {}", node.0),
+        false => format!("site {}", node.0.max(4 - sites_demanded(plan) as u32)),
+    }
+}
+
+fn approvers() -> [SigningKey; 3] {
+    [1, 2, 3].map(|seed| SigningKey::from_seed(&[seed; 32]))
+}
+
+/// Appends the rules of the version with this number.
+fn write_rules(plan: &Plan, number: u64, text: &mut String) {
+    // The year begins far from the simulated time. The answer is one that the ledger itself never gives here.
+    let begins = moment(WALL_START_NS + 180 * 86_400 * SECOND);
+    let (most, answer) = (
+        limit(plan.seed, number),
+        "answer = 'credit_account_not_found'",
+    );
+    let rules = [
+        (
+            "frozen",
+            "debit_marks = ['frozen']".to_owned(),
+            format!("refuse = true\n{answer}"),
+        ),
+        (
+            "total",
+            "amount_above = 0".to_owned(),
+            format!(
+                "total = {{ most = {most}, per = 'account', every = 'year', begins = '{}-01T00:00Z' }}\n{answer}",
+                &begins[5..7]
+            ),
+        ),
+        (
+            "large",
+            format!("amount_above = {LARGE}"),
+            format!("sites = {}", sites_demanded(plan)),
+        ),
+        (
+            "abroad",
+            format!("outgoing = true, amount_above = {ABROAD_MAX}"),
+            format!("refuse = true\n{answer}"),
+        ),
+    ];
+    // Other regions seldom refuse a payment otherwise, and the exam needs their refusals.
+    let incoming = worlds::focus(&plan.asked.planted).map(|_| {
+        let when = "clients = ['peering'], amount_above = 50".to_owned();
+        ("incoming", when, format!("refuse = true\n{answer}"))
+    });
+    for (name, when, demand) in rules.into_iter().chain(incoming) {
+        _ = writeln!(
+            text,
+            "[[rule]]\nname = '{name}'\nwhen = {{ codes = [{PAYMENT_CODE}], {when} }}\n{demand}"
+        );
+    }
+}
+
+fn draw_version(world: &World, cluster: usize, number: u64, chance: &mut Chance) -> Version {
+    let (plan, is_calm) = (&world.plan, world.is_calm);
+    let from = WALL_START_NS + world.now + u64::from(!is_calm) * chance.below(2 * SECOND);
+    let mut text = format!(
+        "cluster = 1\nversion = {number}\nfrom = {}\n[approvers]\n",
+        moment(from)
+    );
+    for (at, key) in approvers().iter().enumerate() {
+        _ = writeln!(text, "a{at} = '{}'", keys::public_text(&key.public()));
+    }
+    if plan.asked.faults.is_empty() && !is_calm && chance.permille(400) {
+        text += "[residency]\nsites = ['site 1', 'site 3']\n";
+    }
+    if !is_calm && chance.permille(300) {
+        let last = ledger(Scope {
+            cluster,
+            group: plan.asked.topology.clusters[cluster].groups - 1,
+        });
+        let pay = format!("['1..{}', '{}..{}']", last - 1, last + 1, u32::MAX);
+        _ = writeln!(
+            text,
+            "[clients]\nlocal = {{ read = '*', open = '*', mark = '*', unmark = '*', pay = {pay} }}"
+        );
+    }
+    write_rules(plan, number, &mut text);
+    let mut version = File::parse(text.as_bytes())
+        .expect("the file is valid")
+        .version;
+    let signers = if chance.permille(200) { 1 } else { 2 };
+    approvers()
+        .iter()
+        .skip(chance.place(2))
+        .take(signers)
+        .for_each(|key| version.sign(key));
+    version
+}
+
+impl Stack {
+    /// Lets the officers of each region act with some probability. After the faults, they only lift
+    /// what would keep the cluster from becoming healthy.
+    pub(super) fn officiate(&mut self, world: &mut World) {
+        for cluster in 0..self.bank.keepers() {
+            let Some(newest) = world.newest_policy(Scope { cluster, group: 0 }) else {
+                continue;
+            };
+            let is_due = match &newest {
+                Some(policy) if world.is_calm => {
+                    policy.residency.sites.is_some() || policy.clients.is_some()
+                }
+                Some(_) => self.chance.permille(70),
+                None => !world.is_calm && self.chance.permille(400),
+            };
+            let node = self.chance.pick(&world.nodes_of(cluster)[0].members);
+            let (name, ask) = if is_due {
+                let number = newest.map_or(1, |policy| policy.version + 1);
+                let body = draw_version(world, cluster, number, &mut self.chance).encode();
+                (
+                    "rules-put",
+                    Ask {
+                        group: 0,
+                        operation: PUT_RULES,
+                        body,
+                    },
+                )
+            } else if !world.is_calm && self.chance.permille(200) {
+                ("account-marked", self.draw_mark(world, cluster))
+            } else {
+                continue;
+            };
+            if let Some(process) = &mut self.processes[node] {
+                process.services.submit(ask, world.now);
+                world.note_action(node, name);
+            }
+        }
+    }
+
+    fn draw_mark(&mut self, world: &World, cluster: usize) -> Ask {
+        let group = self
+            .chance
+            .below(world.plan.asked.topology.clusters[cluster].groups);
+        let account = (
+            account_id(group, self.chance.below(CLOSED_ACCOUNT)),
+            ledger(Scope { cluster, group }),
+        );
+        let subject = self
+            .chance
+            .pick(&[Subject::Mark, Subject::Unmark, Subject::Unmark]);
+        let mark = Amendment::new(
+            subject,
+            FIRST_ID + u128::from(world.now),
+            account,
+            "frozen",
+            0,
+        );
+        Ask {
+            group,
+            operation: AMEND_ACCOUNTS,
+            body: mark.expect("it is valid").as_bytes().to_vec(),
+        }
+    }
+}

@@ -1,0 +1,342 @@
+//! Sends every operation of the ledger's table with a certificate whose rights exclude two ledgers,
+//! through a core, through the gateway behind the proxy, and through the HTTP API.
+
+use std::net::TcpListener;
+
+use engine::{Account, AccountFlags, Client, GroupId, Holder, Transfer, TransferFlags};
+use ledger::amendment::Amendment;
+use ledger::change::{ChangeEventsFilter, ChangesFilter};
+use ledger::credit_limit::{CreditLimit, CreditLimitFilter};
+use ledger::filter::{AccountFilter, QueryFilter, TransferFilter};
+use ledger::instruction::operation::*;
+use ledger::operations::{Body, OPERATIONS, Operation};
+use ledger::period::{Moment, SumsFilter};
+use ledger::transaction::Reserve;
+use net::tls::name::Label;
+use rules::trail::Subject;
+use zerocopy::{FromZeros, IntoBytes};
+
+use super::*;
+use crate::caller::{Caller, batch};
+use crate::rules::Office;
+
+/// Every row of a forbidden ledger has this number as its amount or as a balance.
+const SECRET: u128 = 0x5EC2_E75E_C2E7;
+/// The id of an account, and that of a transfer, in the forbidden ledger 2.
+const HIDDEN: u128 = 20;
+
+const RULES: &str = "[clients]
+wide = { read = '*', pay = '*', open = '*', credit = '*' }
+narrow = { read = [4], pay = [4], open = [4], credit = [4], mark = [4], unmark = [4], count = [4] }
+[[rule]]\nname = 'frozen'\nwhen = { debit_marks = ['frozen'] }\nrefuse = true\n";
+
+/// Fills the forbidden ledgers 2 and 3, which lie in different groups, and the permitted ledger 4.
+fn open() -> Bank {
+    let bank = Bank::open(
+        &["client wide", "client narrow", "auditor a"],
+        Security::default(),
+    );
+    let flags = format!(
+        "--cluster {CLUSTER} --addresses {} --tls tls/operator-admin",
+        bank.address()
+    );
+    Office::open(bank.base.path(), CLUSTER, flags).put(1, RULES);
+    let (client, flags) = (
+        bank.client("client-wide"),
+        AccountFlags::HISTORY | AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS,
+    );
+    let mut chain = Vec::new();
+    for (ledger, amount) in [(2, SECRET), (3, SECRET), (4, 7)] {
+        let id = u128::from(10 * ledger);
+        let accounts = [
+            Account {
+                flags: flags.0.into(),
+                ..Account::new(id, ledger, 1)
+            },
+            Account::new(id + 1, ledger, 1),
+        ];
+        let limit = CreditLimit {
+            id: (id + 2).into(),
+            account_id: id.into(),
+            amount: amount.into(),
+            ledger: ledger.into(),
+            ..CreditLimit::default()
+        };
+        client
+            .create_accounts(&accounts)
+            .expect("room")
+            .wait()
+            .expect("answered");
+        client
+            .set_credit_limits(&[limit])
+            .expect("room")
+            .wait()
+            .expect("answered");
+        chain.push(
+            Transfer::new(id, ledger, 1)
+                .between(id, id + 1)
+                .with_amount(amount),
+        );
+    }
+    chain[0].flags = TransferFlags::LINKED.0.into();
+    assert!(
+        client
+            .create_transfers(&chain)
+            .expect("room")
+            .wait()
+            .expect("answered")
+            .iter()
+            .all(|one| one.is_created())
+    );
+    bank
+}
+
+/// Returns a body that aims at the forbidden ledger, and whether the reply could have its rows.
+fn body(row: &Operation) -> (Vec<u8>, bool) {
+    macro_rules! filter {
+        ($type:ty, $($($field:ident).+ = $value:expr),*) => {{
+            let mut filter = <$type>::new_zeroed();
+            $(filter.$($field).+.set($value);)*
+            (filter.as_bytes().to_vec(), true)
+        }};
+    }
+    let payment = Transfer::new(99, 2, 1)
+        .between(HIDDEN, HIDDEN + 1)
+        .with_amount(1);
+    let write = |bytes: &[u8]| (bytes.to_vec(), false);
+    match row.number {
+        LOOKUP_ACCOUNTS | LOOKUP_TRANSFERS => (HIDDEN.to_le_bytes().to_vec(), true),
+        GET_ACCOUNT_TRANSFERS | GET_ACCOUNT_BALANCES => filter!(
+            AccountFilter,
+            account_id = HIDDEN,
+            limit = 9,
+            flags = AccountFilter::DEBITS
+        ),
+        QUERY_ACCOUNTS | QUERY_TRANSFERS => filter!(QueryFilter, limit = 9),
+        FIND_TRANSFERS => filter!(TransferFilter, query.limit = 9, query.ledger = 2),
+        GET_CHANGE_EVENTS => filter!(ChangeEventsFilter, limit = 9),
+        GET_CHANGES => filter!(ChangesFilter, limit = 9),
+        GET_BALANCES_AT => filter!(Moment, account_id = HIDDEN),
+        GET_ACCOUNT_SUMS => filter!(SumsFilter, account_id = HIDDEN, limit = 9),
+        GET_CREDIT_LIMITS => filter!(CreditLimitFilter, account_id = HIDDEN, limit = 9),
+        CREATE_ACCOUNTS => write(Account::new(99, 2, 1).as_bytes()),
+        CREATE_TRANSFERS => write(payment.as_bytes()),
+        SET_CREDIT_LIMITS => {
+            write(&filter!(CreditLimit, id = 98, account_id = HIDDEN, ledger = 2).0)
+        }
+        AMEND_ACCOUNTS => write(
+            Amendment::new(Subject::Mark, 97, (HIDDEN, 2), "frozen", 0)
+                .expect("it is valid")
+                .as_bytes(),
+        ),
+        RESERVE => write(
+            &[
+                &filter!(Reserve, number = 1 << 64, events = 1).0[..],
+                payment.with_amount(2).as_bytes(),
+            ]
+            .concat(),
+        ),
+        PULSE | RESOLVE | CLOSE_TIME | GET_LIMITS => {
+            write(&super::operations::bodies(row).swap_remove(0))
+        }
+        // The remaining reads cannot leave out single ledgers, so they must be refused.
+        _ if !row.writes => write(&super::operations::bodies(row).swap_remove(0)),
+        _ => panic!("{} needs a body in this test", row.name),
+    }
+}
+
+fn of_clients() -> impl Iterator<Item = &'static Operation> {
+    let holder = Holder::Client(Label::new("wide").expect("a name"));
+    OPERATIONS
+        .iter()
+        .filter(move |row| engine::access::allows(&holder, row.number))
+}
+
+fn has_secret(reply: &[u8]) -> bool {
+    reply.windows(16).any(|bytes| bytes == SECRET.to_le_bytes())
+}
+
+/// Checks that the forbidden ledger is as it was made.
+fn check_unchanged(bank: &Bank) {
+    let client = bank.client("client-wide");
+    let accounts = client
+        .lookup_accounts(&[HIDDEN, 99])
+        .expect("room")
+        .wait()
+        .expect("answered");
+    assert_eq!(
+        Vec::from_iter(
+            accounts
+                .iter()
+                .map(|one| (one.debits_posted.get(), one.debits_pending.get()))
+        ),
+        [(SECRET, 0)]
+    );
+    let log = bank.run_as("auditor-a", "rules log");
+    assert!(
+        log.contains("client/narrow was refused by the rights")
+            && !log.contains("client/narrow marked")
+            && !log.contains("client/narrow set"),
+        "{log}"
+    );
+    assert!(bank.run_as("auditor-a", "rules why 99").contains("may not"));
+}
+
+#[test]
+fn no_operation_at_a_core_reaches_a_forbidden_ledger() {
+    let bank = open();
+    let [mut wide, mut narrow] = ["client-wide", "client-narrow"]
+        .map(|name| Client::new(bank.server.layout().clone(), 1).with_tls(bank.tls(name)));
+    // Only a node may speak for somebody else.
+    narrow.act_for(engine::Caller::new("client/wide"));
+    for row in of_clients() {
+        let (body, has_rows) = body(row);
+        let reply = narrow.request(GroupId(0), row.number, body.clone());
+        assert!(
+            !reply.as_ref().is_ok_and(|reply| has_secret(reply)),
+            "{}",
+            row.name
+        );
+        assert!(
+            row.writes || has_rows || row.number == GET_LIMITS || reply.is_err(),
+            "{}",
+            row.name
+        );
+        assert!(
+            !has_rows
+                || has_secret(
+                    &wide
+                        .request(GroupId(0), row.number, body)
+                        .expect("answered")
+                ),
+            "{}",
+            row.name
+        );
+    }
+    let named = engine::Caller::new("client/wide")
+        .expect("a name")
+        .name(LOOKUP_ACCOUNTS, &HIDDEN.to_le_bytes());
+    narrow.set_patience(std::time::Duration::from_secs(1));
+    assert!(
+        narrow
+            .request(GroupId(0), raft::caller::NAMED, named)
+            .is_err()
+    );
+    check_unchanged(&bank);
+    let own = bank
+        .client("client-narrow")
+        .lookup_transfers(&[40])
+        .expect("room")
+        .wait();
+    assert_eq!(own.expect("answered").len(), 1);
+}
+
+#[test]
+fn no_operation_through_the_proxy_and_the_gateway_reaches_a_forbidden_ledger() {
+    let bank = open();
+    for (name, client) in [("wide", 1), ("narrow", 2)] {
+        let listen = free_address(1);
+        let mut command = quorate(&[
+            "proxy",
+            "--tls",
+            &format!("tls/client-{name}"),
+            "--to",
+            &bank.gateway().to_string(),
+        ]);
+        let _proxy = crate::processes::Ends(
+            command
+                .args(["--listen", &listen.to_string()])
+                .current_dir(bank.base.path())
+                .spawn()
+                .expect("it runs"),
+        );
+        drop(crate::http::client::dial(listen));
+        let mut caller = Caller::connect(listen, client);
+        caller.envelope.cluster = CLUSTER.into();
+        caller.register();
+        for row in of_clients().filter(|row| {
+            (row.has_calls || row.number == GET_CHANGE_EVENTS) && (name == "narrow" || !row.writes)
+        }) {
+            let body = match row.body {
+                Body::Elements { bytes, .. } | Body::Filter { bytes, .. } if row.has_calls => {
+                    batch(&body(row).0, bytes)
+                }
+                _ => body(row).0,
+            };
+            assert_eq!(
+                has_secret(&caller.request(row.number, &body)),
+                name == "wide",
+                "{name}: {}",
+                row.name
+            );
+        }
+    }
+    check_unchanged(&bank);
+}
+
+#[test]
+fn no_route_of_the_api_reaches_a_forbidden_ledger() {
+    let (bank, address) = (open(), free_address(1));
+    let security = Security::default().with_tls(bank.tls("node-1"));
+    let _api = api::Api::start(
+        TcpListener::bind(address).expect("a free port"),
+        &bank.server,
+        &security,
+    )
+    .expect("it starts");
+    let [mut wide, mut narrow] = ["client-wide", "client-narrow"].map(|name| {
+        crate::http::roles::connect(address, &bank.base.path().join("tls"), Some(name))
+    });
+    let description = wide.get("/openapi.json");
+    for (path, methods) in description["paths"].as_object().expect("a table") {
+        let filled = path
+            .replace("{id}", "20")
+            .replace("{account_id}", "20")
+            .replace("{group}", "0");
+        for method in methods.as_object().expect("a table").keys() {
+            let (body, has_rows) = match (&**method, &**path) {
+                ("get", _) => ("", !path.contains("groups") && !path.contains("refusals")),
+                (_, "/v1/lookup/balances") => (r#"[{"account_id":20}]"#, true),
+                (_, "/v1/lookup/accounts" | "/v1/lookup/transfers") => ("[20]", true),
+                (_, "/v1/accounts") => (r#"[{"id":99,"ledger":2,"code":1}]"#, false),
+                (_, "/v1/transfers") => (
+                    r#"[{"id":99,"debit_account_id":20,"credit_account_id":21,"amount":1,"ledger":2,"code":1}]"#,
+                    false,
+                ),
+                (_, "/v1/credit-limits") => (
+                    r#"[{"id":98,"account_id":20,"ledger":2,"amount":1}]"#,
+                    false,
+                ),
+                (_, "/v1/amendments") => (
+                    r#"[{"id":97,"account_id":20,"ledger":2,"kind":"mark","name":"frozen"}]"#,
+                    false,
+                ),
+                _ => panic!("{path} needs a body in this test"),
+            };
+            let (line, json) = (
+                format!("{} {filled}", method.to_uppercase()),
+                crate::http::client::JSON,
+            );
+            let (status, reply) = narrow.ask(&line, json, body);
+            assert!(
+                !reply.to_string().contains(&SECRET.to_string()) && status < 500,
+                "{line}: {reply}"
+            );
+            assert!(
+                status == 403 || !path.ends_with("audit") && !path.contains("refusals"),
+                "{line}"
+            );
+            assert!(
+                !has_rows
+                    || wide
+                        .ask(&line, json, body)
+                        .1
+                        .to_string()
+                        .contains(&SECRET.to_string()),
+                "{line}"
+            );
+        }
+    }
+    check_unchanged(&bank);
+    assert_eq!(narrow.get("/v1/transfers/40")["amount"], "7");
+}

@@ -1,0 +1,292 @@
+//! Tests a region's rules on real processes: the manual's procedure, also half done and done wrong.
+
+mod border;
+mod places;
+
+use std::path::Path;
+use std::process::Stdio;
+
+use serde_json::{Value, json};
+
+use crate::http::client::Http;
+use crate::http::{alone, flagged, open_accounts, transfer};
+use crate::processes::{CLUSTER, Nodes, output_of, quorate, until};
+
+/// A folder with the keys of three approvers, and the flags that name their cluster.
+pub(crate) struct Office<'a> {
+    base: &'a Path,
+    cluster: u64,
+    flags: String,
+    approvers: String,
+}
+
+impl<'a> Office<'a> {
+    pub(crate) fn open(base: &'a Path, cluster: u64, flags: String) -> Self {
+        let mut office = Self {
+            base,
+            cluster,
+            flags,
+            approvers: String::new(),
+        };
+        for name in ["compliance", "risk", "safe"] {
+            office.approvers += &format!(
+                "{name} = \"{}\"\n",
+                office.local(&format!("rules key {name}.key")).1.trim()
+            );
+        }
+        office
+    }
+
+    /// Runs a command without the cluster's flags. Returns its exit code and all its output.
+    fn local(&self, line: &str) -> (i32, String) {
+        let mut command = quorate(&Vec::from_iter(line.split(' ')));
+        let output = output_of(command.current_dir(self.base).stderr(Stdio::piped()));
+        (
+            output.status.code().expect("it exits"),
+            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+        )
+    }
+
+    /// Runs a command against the cluster, and checks its exit code and a part of its output.
+    #[track_caller]
+    pub(crate) fn expect(&self, line: &str, code: i32, part: &str) -> String {
+        let told = self.local(&format!("{line} {}", self.flags));
+        assert!(
+            told.0 == code && told.1.contains(part),
+            "{line}: {}\n{}",
+            told.0,
+            told.1
+        );
+        told.1
+    }
+
+    #[track_caller]
+    fn json(&self, line: &str) -> Value {
+        serde_json::from_str(&self.expect(&format!("{line} --output json"), 0, ""))
+            .expect("it is JSON")
+    }
+
+    fn write(&self, version: u64, from: &str, rest: &str) {
+        let text = format!(
+            "cluster = {}\nversion = {version}\nfrom = {from}\n[approvers]\n{}{rest}",
+            self.cluster, self.approvers
+        );
+        std::fs::write(self.base.join("r.toml"), text).expect("it is writable");
+    }
+
+    fn sign(&self, name: &str) -> String {
+        let (code, text) = self.local(&format!("rules sign r.toml --key {name}.key"));
+        assert_eq!(code, 0, "{text}");
+        text
+    }
+
+    /// Writes a version that is valid at once, and signs it.
+    pub(crate) fn prepare(&self, version: u64, rest: &str) {
+        self.write(version, PAST, rest);
+        self.sign("compliance");
+        self.sign("risk");
+    }
+
+    #[track_caller]
+    pub(crate) fn put(&self, version: u64, rest: &str) {
+        self.prepare(version, rest);
+        self.expect("rules put r.toml", 0, "it is in force");
+    }
+}
+
+const PAST: &str = "2020-01-01T00:00:00Z";
+
+const RULES: &str = r#"
+[[rule]]
+name = "=yearly"
+when = { ledgers = [1] }
+total = { most = 100, per = "account", every = "year", begins = "07-01T00:00Z" }
+report = true
+[[rule]]
+name = "frozen accounts"
+when = { debit_marks = ["frozen"] }
+refuse = true
+answer = "debit_account_already_closed"
+"#;
+
+fn node(base: &Path) -> (Nodes, Office<'_>, Http) {
+    let (node, address, api) = alone(base, &[]);
+    let mut http = Http::to(api);
+    open_accounts(&mut http);
+    (
+        node,
+        Office::open(base, CLUSTER, format!("--addresses {address}")),
+        http,
+    )
+}
+
+#[test]
+fn a_version_needs_its_cluster_its_number_and_two_signatures_of_its_present_text() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let (_node, mut office, _) = node(base.path());
+    office.expect("rules show", 1, "has no rules");
+    office.expect("rules put r.toml", 2, "E1110");
+    office.write(1, PAST, "[[rule]]\nnaem = 'x'\n");
+    office.expect("rules put r.toml", 2, "r.toml, line 9");
+    office.write(1, PAST, RULES);
+    office.expect("rules check r.toml", 0, "added    rule \"frozen accounts\"");
+    office.expect("rules put r.toml", 1, "none has signed");
+    office.sign("risk");
+    office.sign("risk");
+    office.expect("rules put r.toml", 1, "only risk has signed");
+    office.write(1, PAST, &RULES.replace("100", "200"));
+    assert!(
+        office
+            .sign("safe")
+            .contains("removed because the file has changed: 1")
+    );
+    office.cluster += 1;
+    office.prepare(1, RULES);
+    office.expect("rules put r.toml", 1, "the nodes belong to cluster 5");
+    office.cluster -= 1;
+    office.put(1, RULES);
+    office.expect("rules put r.toml", 0, "the newest version already");
+    assert_eq!(
+        office.expect("rules show", 0, ""),
+        std::fs::read_to_string(base.path().join("r.toml")).expect("it exists")
+    );
+    office.prepare(1, "");
+    office.expect("rules put r.toml", 1, "version = 2");
+    office.prepare(
+        2,
+        &RULES
+            .replace("[1]", "[1, 2]")
+            .replace("\"account\"", "\"owner\""),
+    );
+    office.expect("rules put r.toml", 2, "once in each");
+    office.write(2, "2200-01-01T00:00:00Z", "");
+    office.sign("risk");
+    office.sign("safe");
+    office.expect("rules put r.toml", 0, "it waits for its moment");
+    assert_eq!(office.json("rules show")["in_force"], 1);
+    let key = office.local("rules key risk.key").1;
+    assert!(
+        office.approvers.contains(key.trim()),
+        "an existing key is kept"
+    );
+    assert_eq!(office.local("rules sign r.toml --key r.toml").0, 2);
+}
+
+fn pay(http: &mut Http, id: u64, amount: u64) -> String {
+    http.write("/v1/transfers", &json!([transfer(id, (1, 2), amount, 1)]))
+        .remove(0)
+}
+
+#[test]
+fn rules_are_tried_counted_enforced_explained_reported_and_audited() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let (_node, office, mut http) = node(base.path());
+    assert_eq!(pay(&mut http, 10, 70), "created");
+    office.write(1, PAST, &RULES.replace("100", "69"));
+    office.expect("rules try r.toml", 0, "would have refused 1 of 1 transfers");
+    office.put(1, RULES);
+    assert_eq!(pay(&mut http, 11, 10), "created");
+    let used = office.expect("rules try r.toml --counts =yearly", 0, ",1,1,70\n");
+    std::fs::write(base.path().join("used.csv"), used).expect("it is writable");
+    assert_eq!(
+        office.json("rules count =yearly used.csv")["totals"][0]["created"],
+        1
+    );
+    assert_eq!(
+        office.json("rules count =yearly used.csv")["totals"][0]["existed"],
+        1
+    );
+    assert_eq!(
+        [pay(&mut http, 12, 21), pay(&mut http, 13, 15)],
+        ["exceeds_credits", "created"]
+    );
+    office.expect("rules why 12", 0, "account 1 had used 80 of 100");
+    office.expect("rules why 13", 1, "E4113");
+    let why = &http.get("/v1/refusals/12")[0];
+    assert_eq!(
+        json!([why["rule"], why["approved_by"], why["total"]["asked"]]),
+        json!(["=yearly", ["compliance", "risk"], "21"])
+    );
+    freeze_and_audit(&office, &mut http);
+    let time = http.get("/v1/transfers/13")["timestamp"].clone();
+    let time = time.as_str().expect("a time").parse().expect("a number");
+    let day = jiff::Timestamp::from_nanosecond(time).expect("a time");
+    office.expect(
+        &format!("rules report --day {} --output csv", day.strftime("%F")),
+        0,
+        "\n\"'=yearly\",transfer,13,1,1,15,1,",
+    );
+}
+
+/// Freezes an account whose chain then fails, and finds each step in the audit trail.
+fn freeze_and_audit(office: &Office<'_>, http: &mut Http) {
+    let checkpoint = office.json("rules log")["checkpoint"]
+        .as_str()
+        .expect("a checkpoint")
+        .to_owned();
+
+    office.expect(
+        "rules mark frosen 3 --ledger 2",
+        1,
+        "name_not_found: No version",
+    );
+    office.expect("rules mark frozen 3 --ledger 2 --case 88", 0, "");
+    let chain = json!([
+        flagged(transfer(14, (1, 2), 5, 1), "linked"),
+        transfer(15, (3, 4), 5, 2)
+    ]);
+    assert_eq!(
+        http.write("/v1/transfers", &chain),
+        ["linked_event_failed", "debit_account_already_closed"]
+    );
+    until("the chain has ended", || {
+        office
+            .local(&format!("rules why 15 {}", office.flags))
+            .1
+            .contains("frozen accounts")
+    });
+    assert_eq!(
+        pay(http, 18, 5),
+        "created",
+        "the chain has given its share back"
+    );
+    let unmark =
+        json!([{ "id": 16, "account_id": 3, "ledger": 2, "kind": "unmark", "name": "frozen" }]);
+    assert_eq!(http.write("/v1/amendments", &unmark), ["created"]);
+    assert_eq!(
+        http.write("/v1/transfers", &json!([transfer(17, (3, 4), 5, 2)])),
+        ["created"]
+    );
+    office.expect("credit --ledger 1 --account 2 --set 9", 0, "");
+    let log = office.json(&format!("rules log --since {checkpoint}"));
+    assert_eq!(
+        crate::http::client::column(&log["records"], "kind"),
+        ["mark", "refusal", "unmark", "credit_limit"]
+    );
+    office.expect(
+        &format!(
+            "rules log --since 1{}",
+            &checkpoint[checkpoint.find('-').expect("two parts")..]
+        ),
+        3,
+        "E4112",
+    );
+}
+
+#[test]
+fn the_benchmark_runs_under_rules() {
+    let line = "bench --rules --replicas 1 --groups 2 --duration 1s --warmup 0s --rate 20000 --batch 100 --io threads";
+    let output = output_of(&mut quorate(&Vec::from_iter(line.split(' '))));
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn the_benchmark_of_sites_makes_small_and_large_payments() {
+    let line = "bench --sites --duration 1s --warmup 0s --io threads";
+    let output = output_of(&mut quorate(&Vec::from_iter(line.split(' '))));
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        text.contains("100 small") && text.contains("10 large"),
+        "{output:?}"
+    );
+}

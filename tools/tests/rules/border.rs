@@ -1,0 +1,311 @@
+//! Reads every byte that leaves a region: on the wire, behind relays that end TLS with the regions' own
+//! certificates, and in the files and logs of the other regions and of the decision cluster.
+
+use std::collections::BTreeSet;
+use std::io::{ErrorKind, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::Duration;
+
+use engine::tls::Tls;
+use engine::{Account, CreateTransferStatus as Status, Transfer};
+use net::tls::credentials::Protocol;
+use net::tls::stream::{Reception, Wire};
+
+use super::Office;
+use crate::ports::free_address;
+use crate::processes::{Ends, quorate, until};
+use crate::regions::bank::{Bank, CREATED};
+
+const NAMES: [&str; 4] = ["de", "us", "in", "decider"];
+const PAYMENTS: u64 = 125;
+/// The first two bytes of every known value, which let one pass over the bytes find all of them.
+const TAG: u64 = 0xE7C5;
+
+const RULES: &str = "\
+[[rule]]\nname = 'only a token leaves'\nwhen = { outgoing = true }\nempty = ['user_data_64']\n\
+[[rule]]\nname = 'sanctions'\nwhen = { codes = [66] }\nrefuse = true\nanswer = 'debit_account_already_closed'\n";
+
+pub(super) fn files(folder: &Path) -> Vec<PathBuf> {
+    let paths = std::fs::read_dir(folder)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path());
+    paths
+        .flat_map(|path| {
+            if path.is_dir() {
+                files(&path)
+            } else {
+                vec![path]
+            }
+        })
+        .collect()
+}
+
+/// Returns whether a file below a folder contains one of the values.
+pub(super) fn has_bytes(folder: &Path, values: &[[u8; 16]]) -> bool {
+    let has = |bytes: Vec<u8>| {
+        values
+            .iter()
+            .any(|value| memchr::memmem::find(&bytes, value).is_some())
+    };
+    files(folder)
+        .iter()
+        .filter_map(|path| std::fs::read(path).ok())
+        .any(has)
+}
+
+/// Returns a known value of a region. It does not compress, so a packed file would show it too.
+fn value(region: usize, payment: u64, field: u64) -> u64 {
+    bench::workload::mix((region as u64) << 32 | payment << 8 | field) << 16 | TAG
+}
+
+/// Returns the tagged values in the bytes, whether they are binary or decimal.
+fn values_in(bytes: &[u8]) -> BTreeSet<u64> {
+    let places = memchr::memmem::find_iter(bytes, &TAG.to_le_bytes()[..2]).collect::<Vec<_>>();
+    let binary = places
+        .into_iter()
+        .filter_map(|at| Some(u64::from_le_bytes(*bytes[at..].first_chunk()?)));
+    let words = bytes
+        .split(|byte| !byte.is_ascii_digit())
+        .filter(|word| word.len() > 12);
+    binary
+        .chain(words.filter_map(|word| str::from_utf8(word).ok()?.parse().ok()))
+        .collect()
+}
+
+/// The bytes that each region has sent over each connection.
+type Heard = Arc<Mutex<Vec<(usize, Vec<u8>)>>>;
+
+/// Copies both directions of one connection until either side closes it.
+fn pump(
+    mut wires: [Wire<TcpStream>; 2],
+    regions: [usize; 2],
+    heard: &Heard,
+) -> std::io::Result<()> {
+    let first = {
+        let mut all = heard.lock().expect("no panic");
+        all.extend(regions.map(|region| (region, Vec::new())));
+        all.len() - 2
+    };
+    for wire in &mut wires {
+        while wire.is_greeting() {
+            wire.greet()?;
+        }
+        wire.socket().set_nodelay(true)?;
+        wire.socket()
+            .set_read_timeout(Some(Duration::from_millis(2)))?;
+    }
+    let mut buffer = vec![0; 1 << 16];
+    for from in [0, 1].into_iter().cycle() {
+        match wires[from].read(&mut buffer) {
+            Ok(0) => break,
+            Ok(count) => {
+                heard.lock().expect("no panic")[first + from]
+                    .1
+                    .extend(&buffer[..count]);
+                wires[1 - from].write_all(&buffer[..count])?;
+                wires[1 - from].push()?;
+            }
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+/// Starts a relay for the connections of one region to another, and returns its address.
+fn relay(base: &Path, regions: [usize; 2], to: SocketAddr, heard: &Heard) -> SocketAddr {
+    let [caller, callee] = regions.map(|at| {
+        Tls::open(&base.join(format!("bank/region-{}", NAMES[at]))).expect("good certificates")
+    });
+    let (address, heard) = (free_address(1), Arc::clone(heard));
+    let listener = TcpListener::bind(address).expect("a free port");
+    let reception = Reception {
+        credentials: Arc::clone(callee.credentials()),
+        takes_plain: false,
+    };
+    thread::spawn(move || {
+        for (accepted, dialled) in listener
+            .incoming()
+            .flatten()
+            .filter_map(|one| Some((one, TcpStream::connect(to).ok()?)))
+        {
+            let dialled = Wire::dialled(dialled, caller.credentials(), Protocol::Quorate)
+                .expect("good certificates");
+            let (wires, heard) = (
+                [
+                    Wire::accepted(accepted, Some(&reception), Protocol::Quorate),
+                    dialled,
+                ],
+                Arc::clone(&heard),
+            );
+            thread::spawn(move || pump(wires, regions, &heard));
+        }
+    });
+    address
+}
+
+/// Restarts a region with a map that leads through relays, with a store, and with its log in a file.
+fn behind_relays(bank: &mut Bank, base: &Path, at: usize, heard: &Heard) -> Ends {
+    let (mut map, own) = (bank.map(), base.join(format!("{}-1", NAMES[at])));
+    for other in (0..NAMES.len()).filter(|other| *other != at) {
+        let port = bank.regions[other].nodes[0].peering;
+        map = map.replace(
+            &format!("\"{port}\""),
+            &format!("\"{}\"", relay(base, [at, other], port, heard)),
+        );
+    }
+    let (name, store) = (
+        format!("{}.toml", NAMES[at]),
+        base.join(format!("{}-kept", NAMES[at])),
+    );
+    std::fs::write(base.join(&name), map).expect("it is writable");
+    std::fs::create_dir_all(store.join("store")).expect("it is writable");
+    bank.kill(at, 0);
+    let mut command = quorate(&[
+        "start",
+        "--io=threads",
+        "--reserve-transfers=0",
+        "--log=debug",
+    ]);
+    command
+        .arg("--data-dir")
+        .arg(own)
+        .args(bank.flags(at, &name))
+        .arg(format!("--cold=file://{}/store", store.display()));
+    let log = std::fs::File::create(store.join("log")).expect("it is writable");
+    let node = Ends(command.stderr(log).spawn().expect("the binary runs"));
+    until("the gateway is open", || {
+        TcpStream::connect(bank.regions[at].nodes[0].gateway).is_ok()
+    });
+    node
+}
+
+/// Makes a region's payments, with eight known values each. Returns the values that may leave it.
+fn pay(bank: &mut Bank, at: usize) -> BTreeSet<u64> {
+    let (mut client, ledger, mut permitted) =
+        (bank.client(at), bank.regions[at].ledger(), BTreeSet::new());
+    for number in 0..PAYMENTS {
+        let known = |field| value(at, number, field);
+        let payer = Account {
+            user_data_128: u128::from(known(1)).into(),
+            ..Account::new(known(0).into(), ledger, 1)
+        };
+        assert_eq!(client.create_accounts(&[payer]), [CREATED]);
+        let mut chain: Vec<Transfer> =
+            bank.payment(0, at, &[(at + 1 + number as usize % 2) % 3], 5);
+        (chain[0].id, chain[0].debit_account_id) = (u128::from(known(2)).into(), payer.id);
+        (chain[0].user_data_128, chain[0].user_data_64) =
+            (u128::from(known(3)).into(), known(4).into());
+        (chain[1].id, chain[1].user_data_128) =
+            (u128::from(known(5)).into(), u128::from(known(6)).into());
+        let failed = Status::LinkedEventFailed.number();
+        let expected = match number % 5 {
+            0 => {
+                chain[1].user_data_64 = known(7).into();
+                [failed, Status::ExceedsCredits.number()]
+            }
+            1 => {
+                chain[0].code = 66.into();
+                [Status::DebitAccountAlreadyClosed.number(), failed]
+            }
+            _ => {
+                permitted.extend([known(5), known(6)]);
+                [CREATED; 2]
+            }
+        };
+        assert_eq!(
+            client.create_transfers(&chain),
+            expected,
+            "payment {number}"
+        );
+    }
+    permitted
+}
+
+/// Returns the known values of a region that it has sent, and those that the others have stored.
+fn found(base: &Path, at: usize, heard: &Heard) -> [BTreeSet<u64>; 2] {
+    let known = BTreeSet::from_iter(
+        (0..=PAYMENTS).flat_map(|number| (0..8).map(move |field| value(at, number, field))),
+    );
+    let heard = heard.lock().expect("no panic");
+    let sent = heard
+        .iter()
+        .filter(|(region, _)| *region == at)
+        .flat_map(|(_, bytes)| values_in(bytes));
+    let others = NAMES.iter().filter(|name| **name != NAMES[at]);
+    let paths = others
+        .flat_map(|name| ["1", "kept"].map(|kind| files(&base.join(format!("{name}-{kind}")))))
+        .flatten();
+    let stored = paths
+        .filter_map(|path| std::fs::read(path).ok())
+        .flat_map(|bytes| values_in(&bytes));
+    [
+        &BTreeSet::from_iter(sent) & &known,
+        &BTreeSet::from_iter(stored) & &known,
+    ]
+}
+
+#[test]
+fn only_the_permitted_fields_of_permitted_payments_leave_a_region() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let (base, heard) = (base.path(), Heard::default());
+    let plan = crate::regions::bank::Plan {
+        patience: "30s",
+        ..crate::regions::bank::Plan::SMALL
+    };
+    let mut bank = Bank::open_as(
+        plan,
+        base,
+        &[("de", 1), ("us", 2), ("in", 3)],
+        &[("decider", 4)],
+    );
+    let _nodes =
+        Vec::from_iter((0..NAMES.len()).map(|at| behind_relays(&mut bank, base, at, &heard)));
+    let offices = [0, 1, 2].map(|at| {
+        Office::open(
+            base,
+            at as u64 + 1,
+            format!("--addresses {}", bank.regions[at].nodes[0].listen),
+        )
+    });
+    offices.iter().for_each(|office| office.put(1, RULES));
+    let permitted = [0, 1, 2].map(|at| pay(&mut bank, at));
+    until("no transaction is open", || {
+        (0..3).all(|at| bank.has_open_transactions(at) == Some(false))
+    });
+    for (at, permitted) in permitted.iter().enumerate() {
+        assert_eq!(
+            found(base, at, &heard),
+            [permitted.clone(), permitted.clone()],
+            "{}",
+            NAMES[at]
+        );
+        let kept = offices[at].expect("rules log --count 1000", 0, "");
+        assert!(
+            permitted
+                .iter()
+                .all(|value| kept.contains(&value.to_string())),
+            "the home region keeps each"
+        );
+    }
+    offices[0].expect(
+        &format!("rules why {}", value(0, 0, 5)),
+        0,
+        "only a token leaves",
+    );
+
+    // A version without the rule is the planted leak.
+    offices[0].put(2, "");
+    let (mut chain, leak) = (bank.payment(2, 0, &[1], 5), value(0, PAYMENTS, 7));
+    chain[1].user_data_64 = leak.into();
+    assert_eq!(bank.client(0).create_transfers(&chain), [CREATED; 2]);
+    assert_eq!(
+        found(base, 0, &heard).map(|all| Vec::from_iter(&all - &permitted[0])),
+        [[leak]; 2]
+    );
+}
