@@ -393,7 +393,7 @@ mod list {
         (
             "backup-is-reconciled-despite-silence",
             Chains(X::VoidsBeforeAllAnswered),
-            &[20_000_000],
+            &[20_000_105],
         ),
         (
             "backup-lets-a-successor-decide",
