@@ -1,4 +1,4 @@
-//! What the rules know about a transfer and its accounts.
+//! The fields of a transfer and of its accounts that rules can test.
 
 use rkyv::{Archive, Deserialize, Serialize};
 

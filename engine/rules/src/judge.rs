@@ -31,7 +31,7 @@ pub enum Cause {
     Refused,
     /// The transfer would exceed the rule's total.
     Total {
-        /// What the customer had used in the period.
+        /// The customer's sum in the period, without this transfer.
         used: u128,
     },
     /// The rule demands this field, which was zero.
@@ -56,7 +56,7 @@ pub struct Objection {
     pub cause: Cause,
 }
 
-/// What the rules demand of a transfer that they allow.
+/// The result for an allowed transfer: the totals in which it counts, and the sites that it needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Allowed {
@@ -77,7 +77,7 @@ impl Allowed {
     }
 }
 
-/// What a judge remembers from one transfer of a caller to the next. It belongs to one judge and
+/// A cache of the rules that apply to the previous transfer's ledger. It belongs to one judge and
 /// one caller.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Memo(Option<(u32, usize, Met)>);

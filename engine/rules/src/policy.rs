@@ -26,7 +26,7 @@ pub struct Policy {
     pub from: u64,
     /// The people of whom two must sign the next version, and this one if it is the first.
     pub approvers: Vec<Approver>,
-    /// Where the region's data may be.
+    /// The sites and the object stores that may hold the region's data.
     pub residency: Residency,
     /// The rights of the clients, sorted by name. `None` lets every client do everything.
     pub clients: Option<Vec<Rights>>,
@@ -76,7 +76,7 @@ pub struct Rule {
     pub empty: Vec<Field>,
     /// If there are any, the transfer must be pending, and only these clients may post it.
     pub released_by: Vec<String>,
-    /// What `quorate rules report` lists. Nodes ignore it.
+    /// The transfers or sums that `quorate rules report` lists. Nodes ignore it.
     pub report: Option<Report>,
     /// The number of sites that must have the transfer before it is answered, or 0.
     pub sites: u8,

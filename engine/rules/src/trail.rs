@@ -56,13 +56,13 @@ pub struct Head {
     pub previous_hash: Hash,
 }
 
-/// What a record says.
+/// The content of a record in the audit trail.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Entry {
     /// The caller that caused the event. It is empty for a switch, which only time causes.
     pub caller: String,
-    /// What has happened.
+    /// The event that is recorded.
     pub event: Event,
 }
 
@@ -99,7 +99,7 @@ pub enum Event {
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Change {
-    /// What was changed.
+    /// The kind of the change.
     pub subject: Subject,
     /// The id that the client gave the change.
     pub id: u128,

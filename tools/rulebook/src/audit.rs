@@ -76,7 +76,7 @@ pub struct Line {
     pub client: String,
     /// The number of the version that has judged the event, or that the record is about.
     pub version: u64,
-    /// What has happened.
+    /// A description of the recorded event.
     pub text: String,
 }
 

@@ -14,9 +14,9 @@ use crate::words::statements;
 pub struct Difference {
     /// The part, such as `rule "frozen accounts"` or `client/cards`.
     pub part: String,
-    /// What held before, or `None` if the part is new.
+    /// The description of the part in the earlier version, or `None` if the part is new.
     pub before: Option<String>,
-    /// What will hold, or `None` if the part is removed.
+    /// The description of the part in the new version, or `None` if the part is removed.
     pub after: Option<String>,
 }
 

@@ -45,7 +45,7 @@ pub struct Explanation {
     /// The name of the rule, unless a right was missing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rule: Option<String>,
-    /// What that rule said in that version.
+    /// A description of the rule as that version defined it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rule_text: Option<String>,
     /// The demand that the event has failed, with its figures.
@@ -63,9 +63,9 @@ pub struct Explanation {
 pub struct Figures {
     /// The owner or the account.
     pub customer: String,
-    /// What the customer had used.
+    /// The customer's sum in the period, without the refused transfer.
     pub used: String,
-    /// What the transfer would have added.
+    /// The value that the transfer would have added to the sum.
     pub asked: String,
     /// The limit.
     pub most: String,

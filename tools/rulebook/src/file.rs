@@ -23,7 +23,7 @@ use crate::keys;
 pub struct FileError {
     /// The number of the line, counted from 1.
     pub line: usize,
-    /// What is wrong, and how to put it right.
+    /// The cause of the error, and its fix.
     pub cause: String,
 }
 

@@ -14,7 +14,7 @@ use zerocopy::{FromZeros, IntoBytes};
 
 use crate::stored::{self, ReadError, Recorded};
 
-/// What has happened to a transfer.
+/// One step in the life of a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     /// It was made, as a single-phase or pending transfer, or posted abroad.

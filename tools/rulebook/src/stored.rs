@@ -97,7 +97,7 @@ pub struct Recorded {
     pub version: u64,
     /// The record's hash.
     pub hash: Hash,
-    /// What the record says.
+    /// The recorded event, and the client that caused it.
     pub entry: Entry,
 }
 

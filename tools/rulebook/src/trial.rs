@@ -35,7 +35,7 @@ pub struct Refused {
     pub cause: String,
 }
 
-/// What a customer has used of a total in its present period, before the policy came into force.
+/// A customer's sum in a total's present period, from the transfers before the policy came into force.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Used {

@@ -154,8 +154,8 @@ entries! {
         fix: ["keep the output and copies of the data folders, and compare the nodes with  quorate status",
             "check that the checkpoint is one of this cluster, and that the cluster was not restored to an earlier time"],
         explanation: "Each record of a group names the hash of the one before, and a checkpoint names the newest record of \
-            every group at its time. A record that was altered or removed breaks the chain, and a chain that was written \
-            anew no longer matches the checkpoint." }
+            every group at its time. A record that was altered or removed breaks the hash chain. If somebody rewrites \
+            all later hashes too, the newest record no longer matches the checkpoint." }
     NOT_RECORDED { code: "E4113", title: "the audit trail has no such record", exit: Failed,
         fix: ["check the number; in a linked chain, ask for the event whose status is not linked_event_failed",
             "if another region has refused a payment, ask that region's officers"],

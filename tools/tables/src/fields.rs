@@ -94,7 +94,7 @@ impl Event for Account {
     }
 }
 
-/// What a customer has used of a rule's total, earlier or elsewhere.
+/// An amount that counts in a customer's total although it was paid before the rule existed, or at another bank.
 #[derive(Clone, Copy, Debug, Default, FromBytes, IntoBytes, Immutable)]
 #[repr(C)]
 #[non_exhaustive]
@@ -103,7 +103,7 @@ pub struct Count {
     pub id: U128,
     /// One of the customer's accounts.
     pub account_id: U128,
-    /// What is added to the total.
+    /// The value that is added to the total.
     pub amount: U128,
     /// The account's ledger.
     pub ledger: U32,

@@ -46,7 +46,7 @@ impl Edition {
     }
 }
 
-/// What one caller may do under the version in force.
+/// The rights that one caller has under the version in force.
 #[derive(Clone, Default)]
 pub(crate) struct Permit {
     /// It is `None` if the caller may do everything.
@@ -105,7 +105,7 @@ pub(crate) struct Acting {
     pub(crate) ruling: Option<Box<Ruling>>,
 }
 
-/// What the rules have made of the events of an intent.
+/// The result of judging an intent's events by the rules, which is kept until the intent ends.
 #[derive(Clone, Debug, Default, Archive, Serialize, Deserialize)]
 pub(crate) struct Ruling {
     /// The only client that may resolve the intent.

@@ -179,7 +179,8 @@ impl<'a> OldChapter<'a> {
         )
     }
 
-    /// Returns the offset of the first of these entries of the fields that is not before a key's row.
+    /// Searches these entries of the field index, and returns the offset of the first that sorts at or
+    /// after this key and row.
     fn seek(&self, entries: Range<usize>, key: Key, row: usize) -> Option<usize> {
         let bound = self.shape().bound(key.hash(), row - self.rows().start);
         let Range { mut start, mut end } = entries;

@@ -1,4 +1,4 @@
-//! Where this node and its peers are, and whether a group's residency permits those places.
+//! Tracks the sites and addresses of this node and its peers, and checks them against a group's residency.
 //!
 //! A node states its own site. That stops mistakes, but not an administrator who states a wrong one.
 

@@ -35,7 +35,7 @@ pub(super) struct Arguments {
     connection: Connection,
 }
 
-/// What a file changes.
+/// The differences between a file and the version before it.
 #[derive(Serialize)]
 pub(super) struct Review {
     schema_version: u32,

@@ -5,8 +5,8 @@
 //!   chapter. Reads of that kind then pause, so that a write meets few such steps on its way.
 //! - On a processor that other threads compete for, the core sleeps between slices. A thread that
 //!   never sleeps gets the processor back late, and its writes and heartbeats would wait as well.
-//!   The same happens under a quota of processor time. So while such a core writes, a turn that
-//!   something else has begun during that sleep has no slice either.
+//!   The same happens under a quota of processor time. While such a core writes, reads get no
+//!   slice until the sleep would have ended, even if a request wakes the core earlier.
 //! - Reported work counts as time too, so a slice also ends if the clock stands still.
 
 use raft::ids::Time;

@@ -35,7 +35,7 @@ use crate::stack::officers::{ABROAD_MAX, EXILE, LARGE, limit, site, sites_demand
 use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
-/// What the judge remembers during a run.
+/// The state that the judge keeps during a run.
 #[derive(Default)]
 pub(super) struct Compliance {
     /// For each region, the time since which all its groups have had rules in force.
@@ -384,7 +384,7 @@ struct Replay {
     switches: Vec<u64>,
     /// The frozen accounts, each with the number of the first change after its mark.
     frozen: BTreeMap<u128, u64>,
-    /// What each account has paid or reserved in payments that the rules have certainly judged.
+    /// The sum that each account has paid or reserved. Payments that may predate the rules are left out.
     used: BTreeMap<u128, u128>,
     /// The amount of each pending transfer that counts in `used`.
     pendings: BTreeMap<u128, u128>,
