@@ -202,7 +202,7 @@ impl Schemas {
         let text = |description: &str| json!({ "type": "string", "description": description });
         let figures = json!({
             "customer": digits("The owner or the account."),
-            "used": digits("What the customer had used."),
+            "used": digits("The customer's sum in the period, without this transfer."),
             "asked": digits("What the transfer would have added."),
             "most": digits("The limit."),
             "since": digits("The start of the period."),
@@ -220,7 +220,7 @@ impl Schemas {
             "version": digits("The version of the rules that has judged it."),
             "approved_by": { "type": "array", "items": { "type": "string" }, "description": "The approvers of that version." },
             "rule": text("The name of the rule, unless a right was missing."),
-            "rule_text": text("What that rule said in that version."),
+            "rule_text": text("A description of the rule as that version defined it."),
             "cause": text("The demand that the event has failed, with its figures."),
             "total": self.named("Total", object(figures, &["customer", "used", "asked", "most", "since"])),
         });
