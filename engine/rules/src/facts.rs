@@ -94,7 +94,7 @@ impl Field {
     }
 
     /// Returns the field's value in a transfer.
-    #[inline]
+    #[inline(always)]
     #[must_use]
     pub fn of(self, facts: &Facts) -> u128 {
         match self {

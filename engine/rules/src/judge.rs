@@ -62,18 +62,20 @@ pub struct Objection {
 pub struct Allowed {
     /// The number of sites that must have the transfer before it is answered.
     pub sites: u8,
-    totals: [u16; LEDGER_TOTALS_MAX],
+    /// The index of each total's rule in 16 bits, the first one lowest. An array would be written in
+    /// parts and read whole, which stalls the processor.
+    totals: u64,
     count: u8,
 }
+
+const _: () = assert!(LEDGER_TOTALS_MAX * 16 <= u64::BITS as usize);
 
 impl Allowed {
     /// Returns the indexes of the rules in whose totals the transfer counts.
     #[inline]
     pub fn totals(&self) -> impl Iterator<Item = usize> + use<> {
-        self.totals
-            .into_iter()
-            .take(self.count.into())
-            .map(usize::from)
+        let totals = self.totals;
+        (0..self.count).map(move |nth| usize::from((totals >> (16 * nth)) as u16))
     }
 }
 
@@ -172,7 +174,7 @@ impl Judge {
         memo: &mut Memo,
         caller: &Caller,
         facts: &Facts,
-    ) -> impl Iterator<Item = usize> {
+    ) -> impl Iterator<Item = usize> + use<'_> {
         let (_, interval, of_caller) = match memo.0 {
             Some(known) if known.0 == facts.ledger => known,
             _ => *memo.0.insert(self.prepare(caller, facts.ledger)),
@@ -206,12 +208,10 @@ impl Judge {
         if facts.foreign_debit.is_none() {
             return self.apply(self.matching(memo, caller, facts), facts, used);
         }
-        let all = 0..self.policy.rules.len();
-        self.apply(
-            all.filter(|rule| self.matches(*rule, Some(caller), facts)),
-            facts,
-            used,
-        )
+        // The copy lets the compiler keep the facts of all other transfers in registers.
+        let (all, copy) = (0..self.policy.rules.len(), *facts);
+        let matching = all.filter(|rule| self.matches(*rule, Some(caller), &copy));
+        self.apply(matching, facts, used)
     }
 
     #[inline(always)]
@@ -228,11 +228,15 @@ impl Judge {
             if rule.refuses {
                 return refuse(Cause::Refused);
             }
-            if let Some(field) = rule.filled.iter().find(|field| field.of(facts) == 0) {
-                return refuse(Cause::NotFilled(*field));
+            for field in &rule.filled {
+                if field.of(facts) == 0 {
+                    return refuse(Cause::NotFilled(*field));
+                }
             }
-            if let Some(field) = rule.empty.iter().find(|field| field.of(facts) != 0) {
-                return refuse(Cause::NotEmpty(*field));
+            for field in &rule.empty {
+                if field.of(facts) != 0 {
+                    return refuse(Cause::NotEmpty(*field));
+                }
             }
             if !rule.released_by.is_empty() && !facts.is_pending {
                 return refuse(Cause::NotPending);
@@ -242,7 +246,7 @@ impl Judge {
                 if used.saturating_add(total.sum.of.of(facts)) > total.most {
                     return refuse(Cause::Total { used });
                 }
-                allowed.totals[usize::from(allowed.count)] = at as u16;
+                allowed.totals |= (at as u64) << (16 * allowed.count);
                 allowed.count += 1;
             }
             allowed.sites = allowed.sites.max(rule.sites);

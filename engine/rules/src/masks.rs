@@ -121,6 +121,11 @@ fn bits(mut mask: u64) -> impl Iterator<Item = usize> {
     })
 }
 
+#[inline(always)]
+const fn bit_length(number: u128) -> usize {
+    (u128::BITS - number.leading_zeros()) as usize
+}
+
 /// The masks of the rules that nodes evaluate for the transfers of one ledger.
 pub(crate) struct Masks {
     /// The index in the policy of the rule that has each bit.
@@ -132,6 +137,8 @@ pub(crate) struct Masks {
     /// none, one, two and so on of them.
     thresholds: Vec<u128>,
     above: Vec<Met>,
+    /// The number of thresholds that are shorter than each length in bits, where a search begins.
+    shorter: [u8; 129],
     names_clients: bool,
 }
 
@@ -162,6 +169,9 @@ impl Masks {
             marks: [0, 1]
                 .map(|account| Marks::new(&rules, |bit, side| marks[indexes[bit]][side][account])),
             above: (0..=thresholds.len()).map(above).collect(),
+            shorter: std::array::from_fn(|length| {
+                thresholds.partition_point(|threshold| bit_length(*threshold) < length) as u8
+            }),
             names_clients: conditions().any(|all| !all.clients.is_empty()),
             thresholds,
             rules: indexes,
@@ -179,13 +189,15 @@ impl Masks {
 
     /// Returns the indexes of the rules that match a transfer, in the order of the file.
     #[inline(always)]
-    pub(crate) fn matching(&self, of_caller: Met, facts: &Facts) -> impl Iterator<Item = usize> {
-        let passed = match self.thresholds.first() {
-            Some(lowest) if facts.amount > *lowest => self
-                .thresholds
-                .partition_point(|threshold| *threshold < facts.amount),
-            _ => 0,
-        };
+    pub(crate) fn matching(
+        &self,
+        of_caller: Met,
+        facts: &Facts,
+    ) -> impl Iterator<Item = usize> + use<'_> {
+        let mut passed = usize::from(self.shorter[bit_length(facts.amount)]);
+        while passed < self.thresholds.len() && self.thresholds[passed] < facts.amount {
+            passed += 1;
+        }
         let Met([when, unless]) = of_caller
             & self.codes[0].met(facts.code)
             & self.codes[1].met(facts.debit.code)

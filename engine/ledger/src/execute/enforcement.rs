@@ -5,7 +5,7 @@
 //! - A refusal is recorded directly after the row with its key, which is how it is found again.
 
 use rules::facts::{Facts, Party};
-use rules::judge::{Cause, Objection};
+use rules::judge::{Allowed, Cause, Objection};
 use rules::rights::Right;
 use rules::trail::{Entry, Event, Refusal, Subject};
 
@@ -134,43 +134,55 @@ impl Books {
 
 impl Regime {
     /// Judges a single-phase, pending or outgoing transfer at the time `at`, and adds it to its totals
-    /// if it is allowed.
+    /// if it is allowed. The caller must pass the verdict on to [`Self::note_verdict`], unless the
+    /// transfer is allowed, single-phase and not part of a rehearsal.
     #[inline(always)]
     pub(crate) fn judge_transfer(
         &mut self,
         digest: &mut Digest,
         facts: &Facts,
         at: u64,
+    ) -> Result<Allowed, Objection> {
+        let (Some(edition), Some(acting)) = (&self.in_force, &mut self.acting) else {
+            return Ok(Allowed::default());
+        };
+        let (judge, totals) = (&edition.judge, &mut self.totals);
+        let allowed = judge.transfer(
+            &mut acting.memo,
+            &acting.caller,
+            facts,
+            #[inline(always)]
+            |rule| totals.used(edition.serials[rule], &facts.debit, at),
+        )?;
+        self.sites = self.sites.max(allowed.sites);
+        if allowed.totals().next().is_some() {
+            let serials = allowed.totals().map(|rule| edition.serials[rule]);
+            digest.counted(totals.count(serials, at, facts));
+        }
+        Ok(allowed)
+    }
+
+    /// Returns whether the current command is a rehearsal, which makes a ruling.
+    #[inline(always)]
+    pub(crate) fn is_rehearsing(&self) -> bool {
+        (self.acting.as_ref()).is_some_and(|acting| acting.ruling.is_some())
+    }
+
+    /// Keeps the explanation for a refused transfer, or returns the totals in which an allowed one counts.
+    pub(crate) fn note_verdict(
+        &mut self,
+        verdict: Result<Allowed, Objection>,
+        facts: &Facts,
+        at: u64,
     ) -> Result<Counted, CreateTransferStatus> {
+        let subject = (facts.foreign_debit).map_or(Subject::Transfer, |_| Subject::Outgoing);
+        let allowed = verdict.map_err(|objection| self.object(subject, facts, objection))?;
         let (Some(edition), Some(acting)) = (&self.in_force, &mut self.acting) else {
             return Ok(Counted::default());
         };
-        let used = |rule: usize| {
-            let table = self
-                .totals
-                .table(edition.serials[rule])
-                .expect("the version has it");
-            table.used(table.sum.per.key(&facts.debit), self.totals.payer, at)
-        };
-        let allowed = match edition
-            .judge
-            .transfer(&mut acting.memo, &acting.caller, facts, used)
-        {
-            Ok(allowed) => allowed,
-            Err(objection) => {
-                let subject = facts
-                    .foreign_debit
-                    .map_or(Subject::Transfer, |_| Subject::Outgoing);
-                return Err(self.object(subject, facts, objection));
-            }
-        };
-        self.sites = self.sites.max(allowed.sites);
         let counted = Counted::new(at, allowed.totals().map(|rule| edition.serials[rule]));
-        if !counted.is_empty() {
-            digest.counted(self.totals.count(&counted, facts));
-            if let Some(ruling) = &mut acting.ruling {
-                ruling.counted.push((*facts, counted));
-            }
+        if let Some(ruling) = acting.ruling.as_mut().filter(|_| !counted.is_empty()) {
+            ruling.counted.push((*facts, counted));
         }
         Ok(counted)
     }

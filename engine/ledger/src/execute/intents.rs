@@ -115,8 +115,9 @@ impl Transacting<'_> {
             self.books.transactions.undelegated.insert(number);
         }
         for (facts, counted) in ruling.iter().flat_map(|ruling| &ruling.counted) {
+            let serials = counted.serials.into_iter().filter(|serial| *serial != 0);
             self.digest
-                .counted(self.books.rules.totals.count(counted, facts));
+                .counted(self.books.rules.totals.count(serials, counted.at, facts));
         }
         self.books.open_intent(head, events, ruling);
         self.at = self.at.after(1);

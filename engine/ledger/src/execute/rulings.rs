@@ -87,8 +87,8 @@ impl Books {
             );
             return Err(status);
         }
-        self.rules
-            .judge_transfer(&mut Digest::default(), facts, at)?;
+        let verdict = (self.rules).judge_transfer(&mut Digest::default(), facts, at);
+        self.rules.note_verdict(verdict, facts, at)?;
         let ruling = self
             .rules
             .acting

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use rkyv::{Archive, Deserialize, Serialize};
 use rules::calendar::Period;
-use rules::facts::{Facts, Field};
+use rules::facts::{Facts, Field, Party};
 use rules::limits::{LEDGER_TOTALS_MAX, TOTAL_MAX};
 use rules::policy::Sum;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
@@ -95,7 +95,7 @@ pub(crate) struct SumTable {
 }
 
 impl SumTable {
-    #[inline]
+    #[inline(always)]
     fn period(&self, at: u64) -> u32 {
         if !self.period.get().contains(at) {
             self.period.set(self.sum.calendar.period(at));
@@ -106,8 +106,22 @@ impl SumTable {
     /// Returns the row of a customer. That is quicker if `payer` is one of its accounts.
     #[inline(always)]
     fn find(&self, key: u128, payer: AccountRow) -> Option<u32> {
-        let hint = self.hints.get(payer.0);
-        (hint.filter(|row| self.rows.get(*row as usize).key == key)).or_else(|| self.search(key))
+        self.hinted(key, payer).or_else(|| self.search(key))
+    }
+
+    #[inline(always)]
+    fn hinted(&self, key: u128, payer: AccountRow) -> Option<u32> {
+        let row = self.hints.get(payer.0)?;
+        (self.rows.get(row as usize).key == key).then_some(row)
+    }
+
+    /// Returns the row of a customer for whom `payer` has no hint, and adds the row if it is missing.
+    #[inline(never)]
+    fn find_or_insert(&mut self, key: u128, payer: AccountRow) -> u32 {
+        let found = self.search(key);
+        let row = found.unwrap_or_else(|| self.insert(Row { key, packed: 0 }));
+        self.hints.set(payer.0, row);
+        row
     }
 
     #[inline(never)]
@@ -126,7 +140,7 @@ impl SumTable {
 
     /// Returns what a customer has used in the period of `at`.
     #[inline(always)]
-    pub(crate) fn used(&self, key: u128, payer: AccountRow, at: u64) -> u128 {
+    fn used(&self, key: u128, payer: AccountRow, at: u64) -> u128 {
         let packed = self
             .find(key, payer)
             .map_or(0, |row| self.rows.get(row as usize).packed);
@@ -205,14 +219,27 @@ impl Totals {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn place(&self, serial: u32) -> Option<usize> {
-        self.tables
-            .binary_search_by_key(&serial, |table| table.serial)
-            .ok()
+        // The serial numbers have no gaps until a version drops a total.
+        let guess = serial.wrapping_sub(self.tables.first()?.serial) as usize;
+        match self.tables.get(guess) {
+            Some(table) if table.serial == serial => Some(guess),
+            _ => (self
+                .tables
+                .binary_search_by_key(&serial, |table| table.serial))
+            .ok(),
+        }
     }
 
-    #[inline]
+    /// Returns what the customer of a debit account has used of a total of the version in force.
+    #[inline(always)]
+    pub(crate) fn used(&self, serial: u32, debit: &Party, at: u64) -> u128 {
+        let table = self.table(serial).expect("the version in force has it");
+        table.used(table.sum.per.key(debit), self.payer, at)
+    }
+
+    #[inline(always)]
     pub(crate) fn table(&self, serial: u32) -> Option<&SumTable> {
         Some(&self.tables[self.place(serial)?])
     }
@@ -257,12 +284,10 @@ impl Totals {
         };
         let table = &mut self.tables[place];
         let period = table.period(at);
-        let row = table
-            .find(key, self.payer)
-            .unwrap_or_else(|| table.insert(Row { key, packed: 0 }));
-        if table.hints.get(self.payer.0) != Some(row) {
-            table.hints.set(self.payer.0, row);
-        }
+        let row = match table.hinted(key, self.payer) {
+            Some(row) => row,
+            None => table.find_or_insert(key, self.payer),
+        };
         let packed = &mut table.rows.get_mut(row as usize).packed;
         if self.is_in_chain {
             self.undo.push(Undo::Sum {
@@ -282,18 +307,20 @@ impl Totals {
         *packed >> 32
     }
 
-    /// Adds a transfer to its totals. Returns a number that depends on the new sums.
+    /// Adds a transfer to the tables with these serial numbers. Returns a number that depends on the
+    /// new sums.
     #[inline(always)]
-    pub(crate) fn count(&mut self, counted: &Counted, facts: &Facts) -> u128 {
+    pub(crate) fn count(
+        &mut self,
+        serials: impl Iterator<Item = u32>,
+        at: u64,
+        facts: &Facts,
+    ) -> u128 {
         let mut mixed = 0;
-        for serial in counted
-            .serials
-            .into_iter()
-            .take_while(|serial| *serial != 0)
-        {
-            let sum = self.table(serial).expect("the version in force has it").sum;
+        for serial in serials {
+            let sum = &self.table(serial).expect("the version in force has it").sum;
             let (key, value) = (sum.per.key(&facts.debit), sum.of.of(facts));
-            mixed += self.change(serial, key, counted.at, |used| used.saturating_add(value));
+            mixed += self.change(serial, key, at, |used| used.saturating_add(value));
         }
         mixed
     }

@@ -2,6 +2,8 @@
 //! group without rules pays only for one branch.
 
 use rows::widest;
+use rules::facts::Facts;
+use rules::judge::{Allowed, Objection};
 use rules::policy::Per;
 use rules::rights::Right;
 use rules::trail::Subject;
@@ -9,7 +11,8 @@ use rules::trail::Subject;
 use crate::execute::create_transfers::ahead::{AHEAD, Ahead};
 use crate::execute::create_transfers::{PLACES, TransferCreation};
 use crate::execute::enforcement::own_facts;
-use crate::execute::{new_transfer, resolution};
+use crate::execute::new_transfer::{self, Movement};
+use crate::execute::resolution;
 use crate::records::status::CreateTransferStatus as S;
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::account_table::AccountRow;
@@ -54,10 +57,37 @@ impl TransferCreation<'_> {
             Err(status) => return Err(status),
         };
         self.may_close(event)?;
-        let mut facts = books.facts(event, movement.debit, movement.credit);
+        let facts = self.facts(event, &movement);
+        let rules = &mut self.books.rules;
+        rules.totals.payer = movement.debit;
+        let verdict = rules.judge_transfer(self.digest, &facts, at);
+        if verdict.is_err() || event.flags().has(TransferFlags::PENDING) || rules.is_rehearsing() {
+            return self.note_and_carry_out(event, ahead, movement, verdict, at);
+        }
+        self.carry_out(event, &movement, ahead.id_hash);
+        Ok(movement.timestamp)
+    }
+
+    #[inline(always)]
+    fn facts(&self, event: &Transfer, movement: &Movement) -> Facts {
+        let mut facts = self.books.facts(event, movement.debit, movement.credit);
         facts.amount = movement.amount;
-        self.books.rules.totals.payer = movement.debit;
-        let counted = self.books.rules.judge_transfer(self.digest, &facts, at)?;
+        facts
+    }
+
+    /// Ends a transfer of which something is kept. It gathers the facts again, so that those of all
+    /// other transfers never have to be written to memory.
+    #[inline(never)]
+    fn note_and_carry_out(
+        &mut self,
+        event: &Transfer,
+        ahead: &Ahead,
+        movement: Movement,
+        verdict: Result<Allowed, Objection>,
+        at: u64,
+    ) -> Result<u64, S> {
+        let facts = self.facts(event, &movement);
+        let counted = self.books.rules.note_verdict(verdict, &facts, at)?;
         self.carry_out(event, &movement, ahead.id_hash);
         self.note_totals(event, ahead, counted);
         Ok(movement.timestamp)
