@@ -130,6 +130,13 @@ impl Fetches {
         self.list.iter().any(|fetch| fetch.slot == slot)
     }
 
+    /// Returns whether the group in this slot has restored a fetched snapshot, and made it its base,
+    /// but has not told Raft yet.
+    pub(crate) fn is_finishing(&self, slot: u32) -> bool {
+        let is_last = |stage| matches!(stage, &FetchStage::Recording(_) | &FetchStage::Recorded(_));
+        (self.list.iter()).any(|fetch| fetch.slot == slot && is_last(&fetch.stage))
+    }
+
     /// Begins a fetch for the snapshot that Raft requests, or updates the group's fetch in
     /// progress.
     pub(crate) fn want(&mut self, slot: u32, install: Install, now: Time) {

@@ -163,7 +163,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     }
 
     /// Accepts the loss, so that the group continues from the log of the node `survivor`. Returns
-    /// false if the data to be discarded could not be copied first.
+    /// false if it must be tried again, as when the data to be discarded could not be copied first.
     fn accept_loss(
         &mut self,
         slot: u32,
@@ -172,6 +172,12 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         now: Time,
         wall: u64,
     ) -> bool {
+        // The new base of an installation would be forgotten below, and the installation would wait
+        // for it for ever. A leader's log has that base already.
+        let leads = self.groups.replicas[slot as usize].raft.role() == Role::Leader;
+        if !leads && self.snapshots.fetches.is_finishing(slot) {
+            return false;
+        }
         if self.stores_more_than_log(slot) && !self.set_aside(slot, now) {
             return false;
         }
