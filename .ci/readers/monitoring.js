@@ -7,6 +7,7 @@ const { setTimeout: pause } = require("node:timers/promises");
 const axe = require("axe-core");
 const { chromium } = require("playwright-core");
 const tb = require("tigerbeetle-node");
+const { startBank } = require("./bank.js");
 
 const [binary, shots] = process.argv.slice(2);
 const packaging = `${__dirname}/../../tools/packaging`;
@@ -52,9 +53,10 @@ async function pay() {
   for (let id = 1n; ; await pause(100)) await client.createTransfers(Array.from({ length: 200 }, () => ({ ...transfer, id: id++ })));
 }
 
+const api = async (path) => JSON.parse(await text(`http://127.0.0.1:9090/api/v1/${path}`)).data;
+const query = async (expression) => (await api(`query?query=${encodeURIComponent(expression)}`)).result;
+
 async function checkPrometheus() {
-  const api = async (path) => JSON.parse(await text(`http://127.0.0.1:9090/api/v1/${path}`)).data;
-  const query = async (expression) => (await api(`query?query=${encodeURIComponent(expression)}`)).result;
   const { rules } = (await eventually(() => api("rules"))).groups[0];
   const panels = require(`${packaging}/grafana/quorate.json`).panels.flatMap((panel) => panel.targets ?? []);
   for (const written of [...rules.map((rule) => rule.query), ...panels.map((target) => target.expr)]) {
@@ -108,6 +110,29 @@ async function checkKeyboard(page) {
   await page.waitForURL(url(1, "latency"));
 }
 
+// Kills one of twenty regions, which the open console and an alert must then name.
+async function checkBank(page, regions) {
+  await open(page, url(6, "bank"));
+  await page.getByText("20 of 20 clusters healthy").waitFor();
+  await look(page, "bank");
+  const alerted = async () => (await query('ALERTS{alertname="QuorateRegionDown", alertstate="firing"}')).map(({ metric }) => metric.region);
+  await eventually(async () => assert.deepEqual(await alerted(), []));
+  regions.us.kill("SIGKILL");
+  const killed = Date.now();
+  const seconds = () => ((Date.now() - killed) / 1000).toFixed(1);
+  const [shown, fired] = await Promise.all([
+    page.getByText("silent: us").waitFor().then(seconds),
+    eventually(async () => assert.deepEqual(await alerted(), ["us"])).then(seconds),
+  ]);
+  console.log(`the console names a killed region after ${shown} s, and the alert after ${fired} s`);
+  await look(page, "bank-silent", "Degraded");
+  const labels = await page.$$eval("svg.bank rect.label", (all) => all.map((one) => one.getBoundingClientRect().toJSON()));
+  const overlap = (a, b) => a !== b && a.left < b.right && b.left < a.right && a.top < b.bottom && b.top < a.bottom;
+  assert.equal(labels.length, 20);
+  assert(!labels.some((a) => labels.some((b) => overlap(a, b))), "labels of the bank's map overlap");
+  for (const region of Object.values(regions)) region.kill("SIGKILL");
+}
+
 async function main() {
   // A separate one-node cluster gets a stopped core, so that the minute until /live fails passes
   // during the other checks.
@@ -120,12 +145,14 @@ async function main() {
     const store = `cold = "file://${process.cwd()}/store"\n`;
     return start(at + 1, 7, "1=127.0.0.1:4010,2=127.0.0.1:4020,3=127.0.0.1:4030", store + settings);
   });
-  for (const node of [1, 2, 3, 4, 5]) await eventually(isStatus(200, url(node, "ready")));
+  const regions = startBank(binary, "127.0.0.1:9646");
+  for (const node of [1, 2, 3, 4, 5, 6]) await eventually(isStatus(200, url(node, "ready")));
   assert.equal(JSON.parse(await text(url(4, "status"))).cluster_text, CLUSTER);
   stopCore(lone, 1);
   pay();
   fs.cpSync(`${packaging}/prometheus`, ".", { recursive: true });
-  fs.writeFileSync("prometheus.yml", fs.readFileSync("prometheus.yml", "utf8").replaceAll("15s", "2s"));
+  const ofRegion = '      - { targets: ["127.0.0.1:9646"], labels: { cluster: "100" } }\n';
+  fs.writeFileSync("prometheus.yml", fs.readFileSync("prometheus.yml", "utf8").replaceAll("15s", "1s") + ofRegion);
   spawn("prometheus", ["--config.file=prometheus.yml", "--storage.tsdb.path=series", "--web.listen-address=127.0.0.1:9090"], { stdio: "ignore" });
   await eventually(isStatus(503, url(4, "ready")));
   await isStatus(200, url(4, "live"))();
@@ -153,6 +180,7 @@ async function main() {
   fs.writeFileSync("3.toml", settings.replace("Stockholm", HOSTILE));
   nodes[2].kill("SIGHUP");
   await checkPrometheus();
+  await checkBank(page, regions);
   const plain = await browser.newPage({ javaScriptEnabled: false });
   for (const address of [url(1), url(3, "events"), url(3, "node")]) {
     await eventually(async () => {

@@ -346,6 +346,12 @@ impl Nodes {
         groups.map(|id| find(id).cloned()).collect()
     }
 
+    /// Returns whether a node says that it leads a group.
+    pub(crate) fn leads(&self, node: usize) -> bool {
+        let groups = self.groups(node);
+        groups.is_some_and(|groups| groups.iter().any(|group| group["role"] == "leader"))
+    }
+
     /// Returns whether the leader of every group confirms that it has no open transaction. Balances
     /// cannot show that, because an open chain changes none.
     pub(crate) fn have_ended_all_chains(&self) -> bool {

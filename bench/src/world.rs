@@ -22,6 +22,7 @@ pub mod loss;
 pub mod outage;
 pub mod page;
 pub mod picture;
+pub mod planned;
 mod proof;
 
 use crate::clock::Clock;
@@ -29,10 +30,11 @@ use crate::error::BenchError;
 use crate::options::Io;
 use crate::progress::Phase;
 use crate::world::atlas::Atlas;
-use crate::world::bank::{Bank, DECISIONS};
+use crate::world::bank::{Bank, DECISIONS, Placed};
 use crate::world::loss::{Loss, LossReport};
 use crate::world::page::WorldReport;
-use std::path::PathBuf;
+use crate::world::planned::PlannedReport;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -71,7 +73,24 @@ pub struct WorldOptions {
 
 /// Runs the benchmark.
 pub fn run(options: &WorldOptions) -> Result<WorldReport, BenchError> {
-    Ok(run_with(options, None)?.0)
+    let atlas = Atlas::read(&options.atlas)?;
+    Ok(run_with(options, (&atlas, bank::place(options, &atlas)?), None)?.0)
+}
+
+/// Runs the benchmark with the clusters of the plan in this file, in place of those of the options.
+pub fn run_planned(options: &WorldOptions, plan: &Path) -> Result<PlannedReport, BenchError> {
+    let atlas = Atlas::read(&options.atlas)?;
+    let (plan, clusters) = planned::read(plan, &atlas)?;
+    let regions = clusters.iter().filter(|cluster| !cluster.decides);
+    let options = WorldOptions {
+        regions: regions.map(|region| region.name.clone()).collect(),
+        decision_nodes: 0,
+        ..options.clone()
+    };
+    Ok(PlannedReport::new(
+        run_with(&options, (&atlas, clusters), None)?.0,
+        &plan,
+    ))
 }
 
 /// Runs the benchmark, in which a region or the decision cluster `decisions` loses all its disks
@@ -86,16 +105,17 @@ pub fn run_losing(options: &WorldOptions, name: &str) -> Result<LossReport, Benc
             given: name.to_owned(),
             wanted: "one of --regions, or \"decisions\" with --decision-nodes",
         })?;
-    let (world, loss) = run_with(options, Some(lost))?;
+    let atlas = Atlas::read(&options.atlas)?;
+    let (world, loss) = run_with(options, (&atlas, bank::place(options, &atlas)?), Some(lost))?;
     let loss = loss.expect("the loss was planned");
     Ok(LossReport { world, loss })
 }
 
 fn run_with(
     options: &WorldOptions,
+    (atlas, clusters): (&Atlas, Vec<Placed>),
     lost: Option<usize>,
 ) -> Result<(WorldReport, Option<Loss>), BenchError> {
-    let atlas = Atlas::read(&options.atlas)?;
     let clock = Clock::start();
     let cut = match &options.cut {
         None => None,
@@ -116,10 +136,10 @@ fn run_with(
         });
     }
     let outages = outage::plan(cut, options.kills_deciders, lost, options.duration);
-    let bank = Bank::open(options, &atlas, lost)?;
+    let bank = Bank::open(options, (atlas, clusters), lost)?;
     let outcome = load::run(options, &bank, &outages, clock).and_then(|(payments, loss)| {
         let faults = proof::check(&bank, &payments, loss.as_ref())?;
-        let report = WorldReport::new(options, &atlas, &bank, &payments, &outages, faults);
+        let report = WorldReport::new(options, atlas, &bank, &payments, &outages, faults);
         Ok((report, loss))
     });
     outcome.map_err(|error| error.with_stderr(bank.stderr()))

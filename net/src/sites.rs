@@ -21,7 +21,9 @@ pub fn modelled_ns(one: (f64, f64), other: (f64, f64)) -> Option<u64> {
     (kilometres >= 1.0).then_some(micros * 1_000)
 }
 
-fn great_circle_km(one: (f64, f64), other: (f64, f64)) -> f64 {
+/// Returns the distance in kilometres between two places, each given by latitude and longitude.
+#[must_use]
+pub fn great_circle_km(one: (f64, f64), other: (f64, f64)) -> f64 {
     let [lat, lon, other_lat, other_lon] = [one.0, one.1, other.0, other.1].map(f64::to_radians);
     let half = |angle: f64| (angle / 2.0).sin().powi(2);
     let chord = half(other_lat - lat) + lat.cos() * other_lat.cos() * half(other_lon - lon);
@@ -139,6 +141,14 @@ pub const BANK100: [Site; 100] = [
 pub const BANK20X5_COUNTRIES: [&str; 20] = [
     "us", "ca", "mx", "br", "co", "gb", "de", "fr", "ch", "es", "tr", "sa", "ae", "in", "cn", "jp",
     "sg", "au", "za", "ng",
+];
+
+/// The continent of each of those countries.
+#[rustfmt::skip]
+pub const BANK20X5_CONTINENTS: [&str; 20] = [
+    "North America", "North America", "North America", "South America", "South America",
+    "Europe", "Europe", "Europe", "Europe", "Europe",
+    "Asia", "Asia", "Asia", "Asia", "Asia", "Asia", "Asia", "Oceania", "Africa", "Africa",
 ];
 
 /// Twenty countries with five data centres each.

@@ -15,9 +15,9 @@ use crate::settings::given::Settings;
 use crate::settings::join_lists;
 use crate::verbs::books::{account, statement, transfer, trial_balance};
 use crate::verbs::{
-    balance, bench, cert, changes, cold, completion, config, credit, demo, doctor, examples,
-    explain, export, format, history, import, inspect, keys, limits, man, members, proxy,
-    reconcile, restore, rules, start, status, transactions, upgrade,
+    balance, bench, cert, changes, cold, completion, config, credit, debug, demo, doctor, examples,
+    explain, export, format, history, import, inspect, keys, limits, man, members, plan, proxy,
+    reconcile, restore, rules, start, status, trace, transactions, upgrade,
 };
 
 /// The sections of the list of subcommands: the first subcommand of each, and its heading.
@@ -119,6 +119,12 @@ pub(crate) enum Verb {
     Limits(limits::Arguments),
     /// List open cross-group transactions and what they wait for
     Transactions(transactions::Arguments),
+    /// Follow one payment through its groups, regions and decider
+    Trace(trace::Arguments),
+    /// Find the best sites for the replicas, leaders and deciders of a bank
+    Plan(plan::Arguments),
+    /// Collect what support needs to understand a cluster
+    Debug(debug::Arguments),
     /// Settle the payments between regions after a restore
     Reconcile(reconcile::Arguments),
     /// Read the log entries of a group, including archived ones

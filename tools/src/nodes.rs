@@ -2,6 +2,7 @@
 //! nodes that do not answer.
 
 mod contact;
+pub(crate) mod regions;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -202,3 +202,26 @@ pub(crate) fn document(tables: &[(&'static str, &Table)]) -> String {
 
     to_json(&Document(tables))
 }
+
+/// Aligns rows of texts in columns, and makes the texts safe for a terminal.
+pub(crate) fn columns<const N: usize>(rows: &[[String; N]]) -> String {
+    let rows = Vec::from_iter(
+        rows.iter()
+            .map(|row| row.each_ref().map(|cell| admin::words::printable(cell))),
+    );
+    let width = |column: usize| {
+        rows.iter()
+            .map(|row| row[column].chars().count())
+            .max()
+            .unwrap_or(0)
+    };
+    let widths: [usize; N] = std::array::from_fn(width);
+    let line = |row: &[String; N]| {
+        let cells = row
+            .iter()
+            .zip(widths)
+            .map(|(cell, width)| format!("{cell:<width$}"));
+        Vec::from_iter(cells).join("  ").trim_end().to_owned() + "\n"
+    };
+    rows.iter().map(line).collect()
+}

@@ -9,6 +9,7 @@ pub(crate) mod cold;
 pub(crate) mod completion;
 pub(crate) mod config;
 pub(crate) mod credit;
+pub(crate) mod debug;
 pub(crate) mod demo;
 pub(crate) mod doctor;
 pub(crate) mod examples;
@@ -22,12 +23,14 @@ pub(crate) mod keys;
 pub(crate) mod limits;
 pub(crate) mod man;
 pub(crate) mod members;
+pub(crate) mod plan;
 pub(crate) mod proxy;
 pub(crate) mod reconcile;
 pub(crate) mod restore;
 pub(crate) mod rules;
 pub(crate) mod start;
 pub(crate) mod status;
+pub(crate) mod trace;
 pub(crate) mod transactions;
 pub(crate) mod upgrade;
 
@@ -76,6 +79,9 @@ pub(crate) fn run(verb: &Verb, format: Format) -> Result<Answer, Failure> {
         Verb::Changes(arguments) => changes::run(arguments),
         Verb::Limits(arguments) => limits::run(arguments, output),
         Verb::Transactions(arguments) => transactions::run(arguments, output),
+        Verb::Trace(arguments) => trace::run(arguments, output),
+        Verb::Plan(arguments) => plan::run(arguments, output),
+        Verb::Debug(arguments) => debug::run(arguments, output),
         Verb::Reconcile(arguments) => reconcile::run(arguments, output),
         Verb::Credit(arguments) => credit::run(arguments, output),
         Verb::History(arguments) => history::run(arguments, output),

@@ -58,4 +58,5 @@ mod surroundings;
 mod tidy;
 mod tls;
 mod unreadable;
+mod whole_bank;
 mod world;

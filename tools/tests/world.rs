@@ -52,9 +52,15 @@ fn bytes_abroad(report: &Value) -> Vec<u64> {
 }
 
 #[test]
-fn no_byte_leaves_a_region_whose_customers_pay_at_home() {
-    let report = run(&distances(), TWO_REGIONS, "--abroad 0 --duration 1s");
-    assert_eq!(bytes_abroad(&report), [0; 3]);
+fn only_reports_leave_a_region_whose_customers_pay_at_home() {
+    let regions = TWO_REGIONS.replace("--rate 40", "--rate 40000");
+    let report = run(&distances(), &regions, "--abroad 0 --duration 1s");
+    // Each region has 5 MB of transfers, and a handshake or a report has a few kilobytes.
+    let abroad = bytes_abroad(&report);
+    assert!(
+        abroad.len() == 3 && abroad.iter().all(|bytes| *bytes < 40_000),
+        "{abroad:?}"
+    );
 }
 
 #[test]

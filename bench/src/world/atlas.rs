@@ -1,11 +1,13 @@
 //! The atlas, which holds sites and the measured round-trip times between them.
 //!
-//! It is read from two files: `PREFIX_sites.csv` with the columns `name,iso2,..`, and
+//! It is read from two files: `PREFIX_sites.csv` with the columns `name,iso2,..`, among which may be
+//! `lat`, `lon` and `continent`, and
 //! `PREFIX_rtt.csv` with the columns `from,to,p50_ms,..`. Without files, it has built-in cities and
 //! modelled times.
 
 use crate::error::BenchError;
-use net::sites::{BANK20X5, BANK20X5_COUNTRIES, modelled_ns};
+use csv::StringRecord;
+use net::sites::{BANK20X5, BANK20X5_CONTINENTS, BANK20X5_COUNTRIES, modelled_ns};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -29,6 +31,10 @@ pub struct Atlas {
     sites: Vec<(String, String)>,
     /// The latitude and longitude by site name, if the file has the columns `lat` and `lon`.
     positions: BTreeMap<String, [f64; 2]>,
+    /// The continent of each site, or an empty text.
+    continents: Vec<String>,
+    /// False if the round trips come from the model.
+    is_measured: bool,
     /// The round-trip time in milliseconds, by the indexes of both sites.
     round_trips: BTreeMap<(usize, usize), f64>,
 }
@@ -57,6 +63,12 @@ impl Atlas {
             positions: names
                 .zip(all().map(|(_, position)| position.into()))
                 .collect(),
+            continents: BANK20X5_CONTINENTS
+                .iter()
+                .flat_map(|one| [one; 5])
+                .map(ToString::to_string)
+                .collect(),
+            is_measured: false,
             round_trips: round_trips.collect(),
         }
     }
@@ -81,30 +93,57 @@ impl Atlas {
         if Self::is_built_in(prefix) {
             return Ok(Self::built_in());
         }
-        let read = |kind: &str| {
-            let path = path_of(prefix, kind);
-            let text = engine::config::text::read(&path, FILE_BYTES_MAX);
-            text.map_err(|error| BenchError::Option {
-                option: "--world",
-                given: format!("{} ({}: {error})", prefix.display(), path.display()),
-                wanted: "the PREFIX of the files PREFIX_sites.csv and PREFIX_rtt.csv, in the folder QUORATE_RTT or the current one; give no PREFIX for the built-in cities",
-            })
+        let listed = Table::read(prefix, "sites")?;
+        let mut atlas = Self {
+            sites: Vec::new(),
+            positions: BTreeMap::new(),
+            continents: Vec::new(),
+            is_measured: true,
+            round_trips: BTreeMap::new(),
         };
-        let listed = read("sites")?;
-        let sites: Vec<(String, String)> = rows(&listed)
-            .filter_map(|row| Some((row.first()?.to_string(), row.get(1)?.to_lowercase())))
-            .collect();
-        let place = |name: &str| sites.iter().position(|(known, _)| known == name);
-        let text = read("rtt")?;
-        let round_trips = rows(&text).filter_map(|row| {
-            let ends = (place(row.first()?)?, place(row.get(1)?)?);
-            Some((ends, row.get(2)?.parse().ok()?))
-        });
-        Ok(Self {
-            round_trips: round_trips.collect(),
-            positions: positions(&listed),
-            sites,
-        })
+        let mut places = BTreeMap::new();
+        let [name, country] = listed.columns(["name", "iso2"]);
+        for row in listed
+            .rows
+            .iter()
+            .filter(|row| row.len() > name.max(country))
+        {
+            let degrees = |column, most: f64| {
+                number(listed.field(row, column)?).filter(|it| it.abs() <= most)
+            };
+            let position = degrees("lat", 90.0).zip(degrees("lon", 180.0));
+            places.entry(&row[name]).or_insert(atlas.sites.len());
+            atlas
+                .positions
+                .extend(position.map(|both| (row[name].to_owned(), both.into())));
+            atlas.continents.push(
+                listed
+                    .field(row, "continent")
+                    .unwrap_or_default()
+                    .to_owned(),
+            );
+            atlas
+                .sites
+                .push((row[name].to_owned(), row[country].to_lowercase()));
+        }
+        atlas.round_trips = read_round_trips(prefix, &places)?;
+        Ok(atlas)
+    }
+
+    /// Returns the number of sites.
+    pub fn site_count(&self) -> usize {
+        self.sites.len()
+    }
+
+    /// Returns the code of a site's country, and its continent or an empty text.
+    pub fn country_and_continent(&self, site: usize) -> [&str; 2] {
+        [&self.sites[site].1, &self.continents[site]]
+    }
+
+    /// Returns both sites and the milliseconds of each round trip that was measured, and not modelled.
+    pub fn measurements(&self) -> impl Iterator<Item = (usize, usize, f64)> {
+        let all = self.round_trips.iter().filter(|_| self.is_measured);
+        all.map(|((from, to), millis)| (*from, *to, *millis))
     }
 
     /// Returns the latitude and longitude of a site, if they are known.
@@ -186,28 +225,121 @@ impl Atlas {
     }
 }
 
-fn positions(sites: &str) -> BTreeMap<String, [f64; 2]> {
-    let header = sites.lines().next().unwrap_or_default();
-    let degrees = |row: &[&str], column: &str, most: f64| {
-        let column = header
-            .split(',')
-            .position(|name| name.trim().eq_ignore_ascii_case(column))?;
-        row.get(column)?
-            .parse::<f64>()
-            .ok()
-            .filter(|degrees| degrees.abs() <= most)
-    };
-    let placed = |row: Vec<&str>| {
-        Some((
-            row[0].to_owned(),
-            [degrees(&row, "lat", 90.0)?, degrees(&row, "lon", 180.0)?],
-        ))
-    };
-    rows(sites).filter_map(placed).collect()
+/// Reads the round trips between the sites with these names, and warns of rows that it cannot use.
+fn read_round_trips(
+    prefix: &Path,
+    places: &BTreeMap<&str, usize>,
+) -> Result<BTreeMap<(usize, usize), f64>, BenchError> {
+    let table = Table::read(prefix, "rtt")?;
+    let [from, to, median] = table.columns(["from", "to", "p50_ms"]);
+    let (mut round_trips, mut left_out) = (BTreeMap::new(), Vec::new());
+    for row in table
+        .rows
+        .iter()
+        .filter(|row| !row.as_slice().trim().is_empty())
+    {
+        let place = |column| places.get(row.get(column)?).copied();
+        let millis = row.get(median).and_then(number);
+        let millis = millis.filter(|millis| (0.0..1e6).contains(millis));
+        match place(from).zip(place(to)).zip(millis) {
+            Some(found) => round_trips.extend([found]),
+            None => left_out.push(row),
+        }
+    }
+    if let Some(first) = left_out.first() {
+        log::warn!(
+            "{} rows of {} are left out, of which the first is {:?}; a row needs two names from {} and a plain number of milliseconds",
+            left_out.len(),
+            path_of(prefix, "rtt").display(),
+            Vec::from_iter(*first),
+            path_of(prefix, "sites").display(),
+        );
+    }
+    Ok(round_trips)
 }
 
-/// Splits each line of a CSV file into its fields, and skips the header.
-fn rows(text: &str) -> impl Iterator<Item = Vec<&str>> {
-    let lines = text.lines().skip(1);
-    lines.map(|line| line.split(',').map(str::trim).collect())
+/// A CSV file, whose fields are separated by commas, semicolons or tabs.
+struct Table {
+    header: StringRecord,
+    rows: Vec<StringRecord>,
+}
+
+impl Table {
+    fn read(prefix: &Path, kind: &str) -> Result<Self, BenchError> {
+        let path = path_of(prefix, kind);
+        let unreadable = |error: &dyn std::fmt::Display| BenchError::Option {
+            option: "--world",
+            given: format!("{} ({}: {error})", prefix.display(), path.display()),
+            wanted: "the PREFIX of the files PREFIX_sites.csv and PREFIX_rtt.csv, in the folder QUORATE_RTT or the current one; give no PREFIX for the built-in cities",
+        };
+        let text = engine::config::text::read(&path, FILE_BYTES_MAX)
+            .map_err(|error| unreadable(&error))?;
+        let delimiter = text
+            .bytes()
+            .find(|byte| b",;\t".contains(byte))
+            .unwrap_or(b',');
+        let mut builder = csv::ReaderBuilder::new();
+        let builder = builder
+            .delimiter(delimiter)
+            .flexible(true)
+            .trim(csv::Trim::All);
+        let mut reader = builder.from_reader(text.as_bytes());
+        Ok(Self {
+            header: reader
+                .headers()
+                .map_err(|error| unreadable(&error))?
+                .clone(),
+            rows: reader
+                .records()
+                .collect::<Result<_, _>>()
+                .map_err(|error| unreadable(&error))?,
+        })
+    }
+
+    fn column(&self, name: &str) -> Option<usize> {
+        self.header
+            .iter()
+            .position(|it| it.eq_ignore_ascii_case(name))
+    }
+
+    /// Returns the positions of these columns, which are the first ones unless the header has all names.
+    fn columns<const N: usize>(&self, names: [&str; N]) -> [usize; N] {
+        let found = names.map(|name| self.column(name));
+        let is_named = found.iter().all(Option::is_some);
+        std::array::from_fn(|at| found[at].filter(|_| is_named).unwrap_or(at))
+    }
+
+    fn field<'a>(&self, row: &'a StringRecord, column: &str) -> Option<&'a str> {
+        row.get(self.column(column)?)
+    }
+}
+
+/// Parses a number with a decimal point or a decimal comma.
+fn number(text: &str) -> Option<f64> {
+    text.replace(',', ".").parse().ok()
+}
+
+#[test]
+fn columns_are_found_by_name_or_else_by_position() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let prefix = folder.path().join("our");
+    for (sites, round_trips) in [
+        (
+            "site,country\nBern,CH\nRome,IT\n",
+            "a,b,ms\nBern,Rome,21.5\n",
+        ),
+        (
+            "ISO2;Name\r\nCH;Bern\r\nIT;Rome\r\n",
+            "p50_ms;to;from\r\n21,5;Rome;Bern\r\n;;\r\n",
+        ),
+    ] {
+        std::fs::write(path_of(&prefix, "sites"), sites).expect("writable");
+        std::fs::write(path_of(&prefix, "rtt"), round_trips).expect("writable");
+        let atlas = Atlas::read(&prefix).expect("both files are there");
+        assert_eq!(
+            (atlas.name(1), atlas.country_and_continent(1)),
+            ("Rome", ["it", ""])
+        );
+        assert_eq!(Vec::from_iter(atlas.measurements()), [(0, 1, 21.5)]);
+    }
 }

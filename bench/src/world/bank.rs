@@ -1,13 +1,16 @@
 //! The clusters of the world benchmark: the regions and an optional decision cluster, with a
 //! measured delay between every two nodes.
 
+use crate::clock::{Clock, nanos};
 use crate::error::BenchError;
-use crate::launcher::{Nodes, make_folder};
+use crate::launcher::{Nodes, make_folder, output};
 use crate::options::Options;
 use crate::ports::free_addresses;
+use crate::progress::Phase;
 use crate::relay::{Links, State};
 use crate::store::Store;
 use crate::world::atlas::Atlas;
+use crate::world::load::in_parallel;
 use crate::world::{WorldOptions, check_stopped};
 use engine::clock::SystemClock;
 use net::tigerbeetle::client::{self, Client};
@@ -15,15 +18,29 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 use tempfile::TempDir;
 
-/// One cluster, which is a region or the decision cluster.
+/// A cluster that is to be started.
+pub(crate) struct Placed {
+    pub(crate) name: String,
+    /// The site of each node, with the leader first.
+    pub(crate) sites: Vec<usize>,
+    /// True if the first node must lead, as a plan assumes. Otherwise the first election decides.
+    pub(crate) pins_leader: bool,
+    pub(crate) decides: bool,
+    /// The decision clusters that a region asks, in this order. Without any, it asks the nearest.
+    pub(crate) deciders: Vec<String>,
+}
+
+/// One cluster, which is a region or a decision cluster.
 #[derive(Debug)]
 pub(crate) struct Region {
     pub(crate) name: String,
     /// The number with which the cluster was founded. Its ledger and its accounts derive from it.
     pub(crate) cluster: u64,
     pub(crate) decides: bool,
+    deciders: Vec<String>,
     /// The site of each node. The first node is normally the leader.
     pub(crate) sites: Vec<usize>,
     /// The address of each node's gateway.
@@ -47,6 +64,29 @@ impl Region {
 
     pub(crate) fn nodes(&self) -> MutexGuard<'_, Nodes> {
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Drains the leadership from all nodes but the first, and waits until that one leads.
+    fn pin_leader(&self, stopped: &AtomicBool) -> Result<(), BenchError> {
+        let (nodes, clock) = (self.nodes(), Clock::start());
+        let others = Vec::from_iter((1..nodes.count()).map(|node| nodes.id(node).to_string()));
+        let at = format!("--at={}", nodes.target.nodes[0].base);
+        let mut is_drained = others.is_empty();
+        while clock.now() < nanos(PIN_LIMIT) {
+            check_stopped(stopped)?;
+            // The command fails while the nodes are starting.
+            let rest = ["members", &at, "--timeout=10s", "--rest", &others.join(",")];
+            is_drained = is_drained || output(nodes.command().args(rest))?.status.success();
+            if is_drained && nodes.leads(0) {
+                return Ok(());
+            }
+            std::thread::park_timeout(Duration::from_millis(100));
+        }
+        Err(BenchError::Late {
+            phase: Phase::Start,
+            limit: PIN_LIMIT,
+            missing: format!("the first node of {} to lead", self.name),
+        })
     }
 
     /// Starts a formatted node. `bank` is the folder of the maps and the certificates.
@@ -81,6 +121,8 @@ pub(crate) const PAYEE: u128 = 2;
 pub(crate) const SUSPENSE: u128 = 9;
 /// The name of the decision cluster.
 pub(crate) const DECISIONS: &str = "decisions";
+/// The time within which the first node of a pinned cluster must lead.
+const PIN_LIMIT: Duration = Duration::from_secs(60);
 /// The flags that keep the logs of the many nodes small.
 pub(crate) const SEGMENT: [&str; 2] = ["--segment", "16MiB"];
 
@@ -108,26 +150,36 @@ impl Bank {
     /// Formats and starts all nodes. The cluster with the index `lost` gets a store.
     pub(crate) fn open(
         options: &WorldOptions,
-        atlas: &Atlas,
+        (atlas, clusters): (&Atlas, Vec<Placed>),
         lost: Option<usize>,
     ) -> Result<Self, BenchError> {
-        let bank = Self::format(options, atlas, lost, false)?;
+        let pinned = Vec::from_iter((0..clusters.len()).filter(|at| clusters[*at].pins_leader));
+        let bank = Self::format(options, (atlas, clusters), lost, false)?;
         for region in &bank.regions {
-            (0..region.sites.len()).try_for_each(|node| region.start(node, bank.folder()))?;
+            for (node, site) in region.sites.iter().enumerate() {
+                let mut flags = vec![format!("--location={}", atlas.name(*site))];
+                flags.extend(
+                    atlas
+                        .position(*site)
+                        .map(|[north, east]| format!("--coordinates={north},{east}")),
+                );
+                region.start_with(node, bank.folder(), &flags)?;
+            }
         }
+        in_parallel(&pinned, |at| bank.regions[*at].pin_leader(&bank.stopped))?;
         Ok(bank)
     }
 
     /// Writes the certificates and the maps, and formats all nodes.
     pub(crate) fn format(
         options: &WorldOptions,
-        atlas: &Atlas,
+        (atlas, clusters): (&Atlas, Vec<Placed>),
         lost: Option<usize>,
         ignores_variables: bool,
     ) -> Result<Self, BenchError> {
         let folder = make_folder(options.data_dir.as_deref())?;
         let mut bank = Self {
-            regions: regions(options, atlas, folder.path())?,
+            regions: regions(options, (atlas, clusters), folder.path())?,
             links: Links::default(),
             folder,
             stopped: Arc::clone(&options.stopped),
@@ -244,12 +296,15 @@ impl Bank {
                 map += "decides = true\n";
                 continue;
             }
+            if !region.deciders.is_empty() {
+                map += &format!("deciders = {:?}\n", region.deciders);
+            }
             let others = self
                 .regions
                 .iter()
                 .filter(|other| !other.decides && other.cluster != cluster);
             let table = |account: &dyn Fn(&Region) -> u128| {
-                let line = |other: &Region| format!("{} = [{}]", other.name, account(other));
+                let line = |other: &Region| format!("{:?} = [{}]", other.name, account(other));
                 Vec::from_iter(others.clone().map(line)).join(", ")
             };
             let claims = table(&|other| owed(other, region)[1]);
@@ -264,12 +319,15 @@ impl Bank {
     }
 }
 
-/// Chooses the sites and the addresses of all regions, and of the decision cluster if there is one.
-fn regions(
-    options: &WorldOptions,
-    atlas: &Atlas,
-    folder: &Path,
-) -> Result<Vec<Region>, BenchError> {
+/// Chooses the sites of the options' regions, and of the decision cluster if there is one.
+pub(crate) fn place(options: &WorldOptions, atlas: &Atlas) -> Result<Vec<Placed>, BenchError> {
+    let cluster = |name: &str, sites, decides| Placed {
+        name: name.to_owned(),
+        sites,
+        pins_leader: false,
+        decides,
+        deciders: Vec::new(),
+    };
     let mut placed = Vec::new();
     for name in &options.regions {
         let sites = atlas.of_country(name, options.replicas as usize);
@@ -278,14 +336,32 @@ fn regions(
             given: name.clone(),
             wanted: "two-letter codes of countries that have at least --replicas sites in the file of sites",
         })?;
-        placed.push((name.clone(), sites, false));
+        placed.push(cluster(name, sites, false));
     }
     if options.decision_nodes > 0 {
-        let ends: Vec<usize> = placed.iter().map(|(_, sites, _)| sites[0]).collect();
+        let ends: Vec<usize> = placed.iter().map(|region| region.sites[0]).collect();
         let sites = atlas.between(&ends, options.decision_nodes as usize);
-        placed.push((DECISIONS.to_owned(), sites, true));
+        placed.push(cluster(DECISIONS, sites, true));
     }
-    let region = |(cluster, (name, sites, decides)): (u64, (String, Vec<usize>, bool))| {
+    Ok(placed)
+}
+
+/// Chooses the addresses of all clusters, and opens the relays within each.
+fn regions(
+    options: &WorldOptions,
+    (atlas, placed): (&Atlas, Vec<Placed>),
+    folder: &Path,
+) -> Result<Vec<Region>, BenchError> {
+    let region = |(
+        cluster,
+        Placed {
+            name,
+            sites,
+            decides,
+            deciders,
+            ..
+        },
+    ): (u64, Placed)| {
         let options = Options {
             replicas: sites.len() as u32,
             io: options.io,
@@ -299,6 +375,7 @@ fn regions(
             name,
             cluster,
             decides,
+            deciders,
             gateways: free_addresses(sites.len())?,
             peerings: free_addresses(sites.len())?,
             sites,

@@ -104,7 +104,12 @@ impl Demo {
         } else {
             atlas.without_distances()
         };
-        let bank = Bank::format(&options, &atlas, None, true)?;
+        let bank = Bank::format(
+            &options,
+            (&atlas, super::bank::place(&options, &atlas)?),
+            None,
+            true,
+        )?;
         let regions = bank.regions.iter().map(|region| DemoRegion {
             name: region.name.clone(),
             ledger: if has_regions { region.ledger() } else { EURO },
@@ -170,8 +175,7 @@ impl Demo {
 
     /// Returns whether a node says that it leads its region.
     pub fn leads(&self, node: usize) -> bool {
-        let groups = self.bank.regions[node / NODES].nodes().groups(node % NODES);
-        groups.is_some_and(|groups| groups.iter().any(|group| group["role"] == "leader"))
+        self.bank.regions[node / NODES].nodes().leads(node % NODES)
     }
 
     /// Starts a node unless it is running.

@@ -71,18 +71,20 @@ pub(crate) fn run(
     let keepers: Vec<usize> = (0..bank.regions.len())
         .filter(|at| !bank.regions[*at].decides)
         .collect();
-    for &at in &keepers {
-        open_accounts(bank, at)?;
-    }
-    for &from in &keepers {
-        for &to in keepers
+    in_parallel(&keepers, |at| open_accounts(bank, *at))?;
+    let payees = |from: usize| {
+        keepers
             .iter()
-            .filter(|to| **to != from && options.abroad > 0)
-        {
-            meet(bank, from, to)?;
-        }
-    }
-    let loads = sessions(options, bank, &keepers)?;
+            .filter(move |to| **to != from && options.abroad > 0)
+    };
+    let pairs = Vec::from_iter(
+        keepers
+            .iter()
+            .flat_map(|from| payees(*from).map(|to| (*from, *to))),
+    );
+    in_parallel(&pairs, |(from, to)| meet(bank, *from, *to))?;
+    let loads = in_parallel(&keepers, |from| sessions(options, bank, *from, &keepers))?;
+    let loads = Vec::from_iter(loads.into_iter().flatten());
     let begin = clock.now();
 
     thread::scope(|scope| {
@@ -141,36 +143,51 @@ struct Load {
     due: Schedule,
 }
 
-/// Registers all sessions, before the measurement starts.
+/// Does the work for each item on a thread of its own, because it mostly waits for distant sites.
+pub(super) fn in_parallel<T: Sync, R: Send>(
+    items: &[T],
+    work: impl Fn(&T) -> Result<R, BenchError> + Sync,
+) -> Result<Vec<R>, BenchError> {
+    thread::scope(|scope| {
+        let threads = Vec::from_iter(items.iter().map(|item| scope.spawn(|| work(item))));
+        let ended = threads.into_iter().map(|thread| thread.join());
+        ended
+            .map(|result| result.map_err(|_| BenchError::Thread { thread: "customer" })?)
+            .collect()
+    })
+}
+
+/// Registers the sessions of one region, before the measurement starts.
 fn sessions(
     options: &WorldOptions,
     bank: &Bank,
+    from: usize,
     keepers: &[usize],
 ) -> Result<Vec<Load>, BenchError> {
     let (share, mut loads) = (f64::from(options.abroad) / 100.0, Vec::new());
-    for &from in keepers {
-        let others: Vec<usize> = keepers.iter().copied().filter(|to| *to != from).collect();
-        for session in 0..LOCAL_SESSIONS + REMOTE_SESSIONS {
-            let (payees, rate, sharing) = match session < LOCAL_SESSIONS {
-                true => (&[from][..], options.rate * (1.0 - share), LOCAL_SESSIONS),
-                false => (&others[..], options.rate * share, REMOTE_SESSIONS),
-            };
-            if rate <= 0.0 || payees.is_empty() {
-                continue;
-            }
-            let (turn, rate) = ((session % sharing) as u32, rate / sharing as f64);
-            let place = (from as u64) << 32 | session;
-            loads.push(Load {
-                customer: bank.register(from, u128::from(place) + (1 << 64))?,
-                from,
-                // Each session pays only one region, so that a region that is cut off delays no
-                // payments to others.
-                to: payees[session as usize % payees.len()],
-                place,
-                end: nanos(options.duration),
-                due: Schedule::new(0, turn, sharing as u32, Arrival::Uniform, rate),
-            });
+    let others: Vec<usize> = keepers.iter().copied().filter(|to| *to != from).collect();
+    for session in 0..LOCAL_SESSIONS + REMOTE_SESSIONS {
+        let (payees, rate, sharing) = match session < LOCAL_SESSIONS {
+            true => (&[from][..], options.rate * (1.0 - share), LOCAL_SESSIONS),
+            false => (&others[..], options.rate * share, REMOTE_SESSIONS),
+        };
+        if rate <= 0.0 || payees.is_empty() {
+            continue;
         }
+        // The regions take turns too, because they would otherwise all need the processors at once.
+        let (regions, rate) = (keepers.len() as u32, rate / sharing as f64);
+        let turn = (session % sharing) as u32 * regions + from as u32;
+        let place = (from as u64) << 32 | session;
+        loads.push(Load {
+            customer: bank.register(from, u128::from(place) + (1 << 64))?,
+            from,
+            // Each session pays only one region, so that a region that is cut off delays no
+            // payments to others.
+            to: payees[session as usize % payees.len()],
+            place,
+            end: nanos(options.duration),
+            due: Schedule::new(0, turn, sharing as u32 * regions, Arrival::Uniform, rate),
+        });
     }
     Ok(loads)
 }

@@ -2,7 +2,7 @@
 //! payments, and the latencies between regions.
 
 use crate::world::outage::Fates;
-use crate::world::page::{Cluster, WorldReport};
+use crate::world::page::{Cluster, Link, WorldReport};
 
 /// A world map as text, with a `#` for each cell of two by two degrees that is land. It begins at
 /// 76° north and 180° west, and was made from Natural Earth (public domain).
@@ -13,6 +13,9 @@ const LEFT: f64 = 40.0;
 const RIGHT: f64 = LEFT + 360.0 * PIXELS_PER_DEGREE;
 /// The x coordinate at which tables begin, to the right of their row labels.
 const TABLE: f64 = LEFT + 100.0;
+
+/// The most regions whose links are all drawn. Those of more would cover the map.
+const REGIONS_FEW: usize = 6;
 
 const GOOD: &str = "#2a7f9e";
 const LATE: &str = "#f0b23e";
@@ -118,7 +121,10 @@ impl Page {
             );
         }
         self.heading(
-            "Nodes, and links with their round trip and traffic",
+            match report.regions().count() > REGIONS_FEW {
+                true => "Nodes, and the links of the region with the slowest payments",
+                false => "Nodes, and links with their round trip and traffic",
+            },
             &[
                 (GOOD, "region"),
                 (BAD, "cut off for a while"),
@@ -145,9 +151,19 @@ impl Page {
                     "<circle cx='{x:.1}' cy='{y:.1}' r='5' fill='{fill}' stroke='white'/>\n"
                 );
             }
-            if fill != DECIDES {
-                let (x, y) = point(cluster.positions[0]);
-                self.text((x + 8.0, y - 10.0), "bold halo", &cluster.name);
+        }
+        let leader = |region: &Cluster| point(region.positions[0]);
+        let label = |region: &Cluster| {
+            let ((x, y), width) = (leader(region), 9.0 * region.name.len() as f64 + 6.0);
+            ((x - LEFT, y - top), (width, 20.0))
+        };
+        let centres = admin::labels::place(
+            &Vec::from_iter(report.regions().map(label)),
+            (RIGHT - LEFT, height),
+        );
+        for (region, centre) in report.regions().zip(centres) {
+            if let Some((x, y)) = centre {
+                self.text((LEFT + x, top + y + 5.0), "bold halo middle", &region.name);
             }
         }
         self.y += height;
@@ -159,12 +175,17 @@ impl Page {
         point: impl Fn([f64; 2]) -> Point,
         colour: impl Fn(&Cluster) -> &'static str + Copy,
     ) {
-        let mut labels = Vec::new();
-        for link in report
-            .links
+        let (mut labels, is_crowded) = (Vec::new(), report.regions().count() > REGIONS_FEW);
+        let slowest = report
+            .pairs
             .iter()
-            .filter(|link| link.between[0] != link.between[1] && link.bytes > 0)
-        {
+            .max_by(|one, other| one.p99_ms.total_cmp(&other.p99_ms));
+        let is_drawn = |link: &&Link| {
+            let ends = link.between.map(|at| &report.clusters[at].name);
+            let is_slowest = slowest.is_some_and(|pair| ends.contains(&&pair.from));
+            ends[0] != ends[1] && link.bytes > 0 && (!is_crowded || is_slowest)
+        };
+        for link in report.links.iter().filter(is_drawn) {
             let ends = link.between.map(|at| &report.clusters[at]);
             let stroke = [DECIDES, BAD]
                 .into_iter()
@@ -187,7 +208,7 @@ impl Page {
             }));
         }
         // More than ten labels would hide the map, so none is drawn then.
-        for (at, label) in labels.iter().filter(|_| labels.len() <= 10) {
+        for (at, label) in labels.iter().filter(|_| labels.len() <= 10 && !is_crowded) {
             let width = 7.0 * label.len() as f64;
             self.rectangle((at.0 - width / 2.0, at.1 - 12.0), (width, 16.0), "white");
             self.text(*at, "small middle", label);

@@ -122,7 +122,7 @@ pub mod records {
     pub use crate::records::limits::{EVENTS_MAX, MOMENTS_MAX, RAISES_MAX};
     pub(crate) use crate::records::mark::MarkBody;
     pub use crate::records::mark::{Marked, Marks};
-    pub use crate::records::payment::PaymentPart;
+    pub use crate::records::payment::{PaymentPart, PaymentTrace};
     pub use crate::records::period::{AccountSums, BalanceAt, Moment, SumsFilter};
     pub use crate::records::status::CreateResult;
     pub use crate::records::transaction::{Answer, OpenTransaction};

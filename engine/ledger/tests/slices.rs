@@ -276,11 +276,17 @@ fn every_read_answers_as_of_one_moment_while_the_books_change() {
     // For each operation, the number of reads whose answer the changes would have altered.
     let mut disturbed: BTreeMap<u8, usize> = BTreeMap::new();
     // This bank has no rules, so the reads of an audit trail would find nothing.
-    let of_rules = [op::GET_RULES, op::GET_TRAIL, op::GET_REFUSALS];
+    // A trace shows the newest state of a payment, and promises no single moment.
+    let left_out = [
+        op::GET_RULES,
+        op::GET_TRAIL,
+        op::GET_REFUSALS,
+        op::TRACE_PAYMENT,
+    ];
     let operations = || {
         OPERATIONS
             .iter()
-            .filter(|row| !row.writes && !of_rules.contains(&row.number))
+            .filter(|row| !row.writes && !left_out.contains(&row.number))
     };
     for seed in 0..6 {
         let mut bank = Bank::new(seed, 16, 600);

@@ -24,6 +24,12 @@ use crate::metrics::stopwatch::Stopwatch;
 /// called for each status request, and its result is included in the core's status.
 pub type StatusExtension = Box<dyn Fn() -> serde_json::Value + Send>;
 
+/// A callback that returns a document of the program, which is too large to be part of every status.
+pub type StatusAnnex = Box<dyn Fn() -> Vec<u8> + Send>;
+
+/// The argument of a request for the status that asks for the annex instead of a page of groups.
+pub const ANNEX: u64 = u64::MAX - 1;
+
 /// The measurements and reported problems of one shard.
 pub(crate) struct Metrics {
     pub(crate) watch: Stopwatch,
@@ -40,6 +46,7 @@ pub(crate) struct Metrics {
     pub(crate) incidents: Vec<Incident>,
     /// The callback that adds the status of components outside the core to the core's own.
     pub(crate) status_extension: Option<StatusExtension>,
+    pub(crate) status_annex: Option<StatusAnnex>,
 }
 
 impl Metrics {
@@ -54,6 +61,7 @@ impl Metrics {
             faults,
             incidents: Vec::new(),
             status_extension: None,
+            status_annex: None,
         }
     }
 

@@ -409,6 +409,12 @@ where
             shard.set_store_client(offload_thread.store_client(wake));
             shard.limit_old_history(self.old_bytes_max);
         }
+        if let Some(region) = self.report.as_ref().and_then(Report::region).cloned() {
+            shard.set_status_annex(Box::new(move || {
+                let bank = region.findings().bank.clone();
+                bank.map(|bank| bank.to_reply()).unwrap_or_default()
+            }));
+        }
         if let Some(reporter) = self.reporter.filter(|_| core == 0) {
             shard.set_status_extension(Box::new(move || reporter.beside()));
         } else if let Some(report) = self.report.filter(Report::has_news) {

@@ -13,9 +13,9 @@ use raft::state_machine::StateMachine;
 pub use raft::state_machine::TableFill;
 use serde_json::Value;
 use shard::Shard;
-pub use shard::metrics::kinds;
 pub use shard::metrics::places::Places;
 pub use shard::metrics::report::{CoreReport, GroupReport, PeerReport};
+pub use shard::metrics::{ANNEX, kinds};
 use shard::setup::RetentionOptions;
 pub use shard::stopwatch::{BUCKET_BOUNDS_NS, Buckets, STAGES, Stage};
 use wal::Device;
@@ -25,6 +25,7 @@ use crate::config::clock::SystemClock;
 use crate::network::addresses::Addresses;
 use crate::network::addresses::place::Place;
 use crate::node::security::Report;
+use crate::service::region::bank::{Bank, NodeReport};
 use crate::storage::folder::Folder;
 use crate::telemetry::notices::event::Event;
 
@@ -113,6 +114,32 @@ impl Monitor {
     /// `quorate status`.
     pub fn publish(&self, summary: Value) {
         let _before = std::mem::replace(&mut *lock(&self.0.published), summary);
+    }
+
+    /// Returns the node's view of all regions, or `None` if it is in no region or is still starting.
+    #[must_use]
+    pub fn bank(&self) -> Option<Arc<Bank>> {
+        self.0
+            .opened
+            .get()?
+            .network
+            .region()?
+            .findings()
+            .bank
+            .clone()
+    }
+
+    /// Lets `describe` fill in the node's site and health in the report that other regions get. It is
+    /// not called if the node is in no region.
+    pub fn describe(&self, describe: impl FnOnce(&mut NodeReport)) {
+        if let Some(region) = self
+            .0
+            .opened
+            .get()
+            .and_then(|opened| opened.network.region())
+        {
+            describe(&mut region.findings().own);
+        }
     }
 
     pub(crate) fn on_event(&self) -> fn(Event) {

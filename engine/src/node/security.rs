@@ -236,8 +236,6 @@ pub(crate) struct Report {
     /// The highest node id, used in the suggested `quorate cert new` command.
     nodes: u32,
     gateway: Option<Arc<Counters>>,
-    /// The digest of the map, which stays the same as long as the node runs.
-    map: Option<String>,
     pub(super) backup: Option<BackupAge>,
 }
 
@@ -268,7 +266,6 @@ impl Report {
             cluster: layout.cluster,
             nodes: layout.nodes.iter().map(|node| node.id).max().unwrap_or(1),
             gateway: gateway.map(|_| Arc::clone(counters)),
-            map: (security.region.as_ref()).map(|region| format!("{:016x}", region.map().digest())),
             backup: None,
         }
     }
@@ -300,6 +297,10 @@ impl Report {
             || !self.open.is_empty()
     }
 
+    pub(crate) fn region(&self) -> Option<&Region> {
+        self.security.region()
+    }
+
     pub(crate) fn to_json(&self) -> Value {
         let mut told = json!({});
         if let Some(gateway) = &self.gateway {
@@ -323,10 +324,8 @@ impl Report {
         if let Some(backup) = &self.backup {
             told["backup"] = backup.to_json(SystemClock.now());
         }
-        if let Some(map) = &self.map {
-            told["map"] = json!(map);
-        }
-        if let Some(region) = &self.security.region {
+        if let Some(region) = self.region().map(Region::refreshed) {
+            told["map"] = json!(format!("{:016x}", region.map().digest()));
             told["map_parts"] = region.parts().collect();
             told["map_clusters"] = json!(crate::service::region::reconcile::lineage(region.map()));
         }
@@ -361,7 +360,7 @@ impl Report {
         found.extend(self.open_locally.map(open_locally));
         if let Some(region) = &self.security.region {
             of_certificate(region.tls(), "its region's certificate", &mut found);
-            found.extend(region.findings().iter().cloned());
+            found.extend(region.troubles());
         }
         let Some(tls) = &self.security.tls else {
             return found;

@@ -2,6 +2,9 @@
 //!
 //! ```text
 //! abroad         a gateway's view of the remote regions: their ledgers and addresses
+//! bank           the view of all regions that a node offers to its operators
+//! map_file       takes a changed file as the new map, unless that would do harm
+//! survey         asks all regions for their reports, and finds troubles and the nearest decider
 //! host_name      resolves the host names of peering ports in the background
 //! peering_port   accepts requests of other regions, by the rules in `transaction::border`
 //! foreign        sends requests to other regions, one at a time, for the resolver
@@ -10,16 +13,22 @@
 //! ```
 
 pub(crate) mod abroad;
+pub mod bank;
 pub(crate) mod foreign;
 pub(crate) mod host_name;
+pub(crate) mod map_file;
 pub mod peering_port;
 pub mod reconcile;
+pub(crate) mod survey;
 pub(crate) mod watch;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use bytes::Bytes;
 use net::tls::name::{Holder, Label};
 use net::tls::stream::Reception;
 use raft::ids::NodeId;
@@ -30,17 +39,56 @@ use crate::config::Layout;
 use crate::config::error::EngineError;
 pub use crate::config::error::region::RegionError;
 use crate::network::tls::Tls;
+use crate::service::region::bank::{Bank, NodeReport};
 use crate::telemetry::trouble::Trouble;
 
 /// The map of all regions, and the certificates of the local region.
+///
+/// A running server follows changes of the map's file. Each of its threads has a clone of this
+/// value, and takes a new map between two pieces of its work.
 #[derive(Clone, Debug)]
 pub struct Region {
     path: PathBuf,
     map: Arc<Regions>,
     tls: Tls,
     listen: Option<SocketAddr>,
-    /// The troubles with cross-region payments that the node has detected. Clones share them.
-    findings: Arc<Mutex<Vec<Trouble>>>,
+    /// The value of [`Shared::changes`] at which `map` was taken.
+    seen: u64,
+    shared: Arc<Shared>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    /// The number of changes to the map and to the order of the deciders so far.
+    changes: AtomicU64,
+    findings: Mutex<Findings>,
+}
+
+/// The knowledge about the bank that the threads of one node share.
+#[derive(Debug)]
+pub(crate) struct Findings {
+    map: Arc<Regions>,
+    /// The clusters that decide this region's payments, best first, once the survey has ordered them.
+    deciders: Option<Vec<u64>>,
+    /// The troubles that the watch, the map's file and the survey have found, by their [`Source`].
+    troubles: [Vec<Trouble>; 3],
+    /// The node's report about itself, of which each thread fills in what it knows.
+    pub(crate) own: NodeReport,
+    /// The clusters for whose decisions open payments wait.
+    awaited: BTreeSet<u32>,
+    /// The number of payments that the peering port has received from each cluster.
+    pub(crate) received: BTreeMap<u64, u64>,
+    /// The region's report, as the peering port sends it.
+    report: Bytes,
+    pub(crate) bank: Option<Arc<Bank>>,
+}
+
+/// A thread that finds troubles.
+#[derive(Clone, Copy)]
+enum Source {
+    Watch,
+    MapFile,
+    Survey,
 }
 
 impl Region {
@@ -49,13 +97,68 @@ impl Region {
     /// # Errors
     /// `Region`, with the error in the map and its line.
     pub fn open(path: &Path, tls: Tls) -> Result<Self, EngineError> {
+        let map = Arc::new(read_map(path)?);
+        let findings = Findings {
+            map: Arc::clone(&map),
+            deciders: None,
+            troubles: Default::default(),
+            own: NodeReport::default(),
+            awaited: BTreeSet::new(),
+            received: BTreeMap::new(),
+            report: Bytes::new(),
+            bank: None,
+        };
         Ok(Self {
             path: path.to_owned(),
-            map: Arc::new(read_map(path)?),
+            map,
             tls,
             listen: None,
-            findings: Arc::default(),
+            seen: 0,
+            shared: Arc::new(Shared {
+                changes: AtomicU64::new(0),
+                findings: Mutex::new(findings),
+            }),
         })
+    }
+
+    /// Takes the map that is in force. Returns whether it, or the order of the deciders, has changed
+    /// since the last call.
+    pub(crate) fn refresh(&mut self) -> bool {
+        let changes = self.shared.changes.load(Ordering::Acquire);
+        let has_changed = std::mem::replace(&mut self.seen, changes) != changes;
+        if has_changed {
+            let map = Arc::clone(&self.findings().map);
+            self.map = map;
+        }
+        has_changed
+    }
+
+    /// Returns a clone with the map that is in force now.
+    #[must_use]
+    pub fn refreshed(&self) -> Self {
+        let mut region = self.clone();
+        region.refresh();
+        region
+    }
+
+    /// Changes the map or the order of the deciders for all threads.
+    fn change(&self, change: impl FnOnce(&mut Findings)) {
+        change(&mut self.findings());
+        self.shared.changes.fetch_add(1, Ordering::Release);
+    }
+
+    /// Replaces the troubles that one thread has found, and logs the new ones.
+    fn report(&self, source: Source, troubles: &[Trouble]) {
+        let new = troubles.to_vec();
+        let before = std::mem::replace(&mut self.findings().troubles[source as usize], new);
+        for trouble in troubles.iter().filter(|trouble| !before.contains(trouble)) {
+            log::warn!("{}; {}", trouble.text, trouble.what_to_do);
+        }
+    }
+
+    /// Returns the node's troubles with other regions and with its map.
+    pub(crate) fn troubles(&self) -> Vec<Trouble> {
+        self.findings().troubles.concat()
     }
 
     /// Returns the parts of the map for `quorate status`, each with its line in the file and a
@@ -74,7 +177,7 @@ impl Region {
         self
     }
 
-    /// Returns the map of regions.
+    /// Returns the map of regions as it was when this value was opened or [refreshed](Self::refreshed).
     #[must_use]
     pub fn map(&self) -> &Arc<Regions> {
         &self.map
@@ -85,9 +188,8 @@ impl Region {
         format!("{}, line {}", self.path.display(), self.map.line_of(place))
     }
 
-    /// Returns the troubles with payments that the node's watch has found.
-    pub(crate) fn findings(&self) -> MutexGuard<'_, Vec<Trouble>> {
-        self.findings.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn findings(&self) -> MutexGuard<'_, Findings> {
+        (self.shared.findings.lock()).unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the region's certificates.

@@ -11,7 +11,8 @@
 //! - For a cross-region transaction, it gets the outcome from the originating region or from the
 //!   decision cluster.
 //! - With several groups, another thread carries new versions of the rules to all of them.
-//! - In a region, another thread checks the payments with other regions.
+//! - In a region, further threads check the payments with other regions, follow the map's file, and
+//!   survey the bank.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -37,11 +38,13 @@ use crate::config::clock::SystemClock;
 use crate::network::tls::Tls;
 use crate::service::region::Region;
 use crate::service::region::foreign::Foreign;
-use crate::service::region::watch::Watch;
+use crate::service::region::map_file::MapFile;
+use crate::service::region::survey::Survey;
+use crate::service::region::watch::{Watch, count_open_payments};
 
 /// Pause between two rounds over all groups.
 const EVERY: Duration = Duration::from_millis(500);
-/// Pause between two rounds of a region's watch.
+/// Pause between two rounds of a region's watch, of its survey, and of the follower of its map.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 /// The timeout of one request. Unanswered requests are repeated in the next round.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -121,6 +124,14 @@ impl TransactionResolver {
         if let Some(region) = region {
             let mut watch = Watch::new(region, layout, node, client());
             resolver.repeat("region-watch", WATCH_EVERY, move |_| watch.round())?;
+            let mut file = MapFile::new(region, layout, node);
+            let (own, whole, mut client) = (region.clone(), layout.clone(), client());
+            resolver.repeat("region-map", WATCH_EVERY, move |_| {
+                count_open_payments(&own, &mut client, (node, &whole));
+                file.look();
+            })?;
+            let mut survey = Survey::new(region, layout, node);
+            resolver.repeat("region-survey", WATCH_EVERY, move |_| survey.round())?;
         }
         Ok(Some(resolver))
     }
@@ -215,6 +226,10 @@ struct Asker {
 impl Asker {
     /// Runs one round for each group with an open transaction.
     fn round(&mut self, stop: &AtomicBool) {
+        if let Some((foreign, home)) = self.foreign.as_mut().zip(self.home.as_mut()) {
+            foreign.refresh();
+            home.patience_ns = foreign.map().patience_ns;
+        }
         for (group, time) in unfinished(&mut self.client, self.node, &self.layout) {
             let rank = self
                 .layout

@@ -15,12 +15,20 @@
 //! succeeds = 48                          # the cluster's numbers before it was restored
 //! settlement = { us = ["1002"] }         # further accounts here that record debts with `us`
 //! suspense = ["9"]                       # for each ledger, the account for unmatched transfers
+//! sites = ["Frankfurt"]                  # the sites at which its nodes are, or may be
+//! deciders = ["decisions-north"]         # the decision clusters that it asks, in this order
 //!
 //! [[region]]
 //! name = "decisions-north"               # keeps no ledgers, and only records decisions
 //! cluster = 9001
 //! decides = true
 //! peering = ["198.51.100.1:4900"]
+//!
+//! [[site]]
+//! name = "Frankfurt"                     # as in the `location` of its nodes
+//! country = "DE"
+//! continent = "Europe"
+//! coordinates = [50.1, 8.7]              # latitude and longitude
 //! ```
 //!
 //! - All nodes should have the same file. If their maps differ, payments may fail, but none is ever
@@ -29,8 +37,10 @@
 
 mod between;
 pub mod fault;
+pub mod harm;
 pub mod peering;
 mod read;
+pub mod sites;
 
 use std::collections::BTreeMap;
 
@@ -39,6 +49,7 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 use crate::address;
 use crate::regions::fault::MapError;
 use crate::regions::peering::Peering;
+use crate::regions::sites::{Placement, Site};
 
 /// Maximum number of regions in a map.
 pub const REGIONS_MAX: usize = 256;
@@ -100,6 +111,9 @@ pub struct Regions {
     lines: Vec<usize>,
     /// The keys for recovery of each region that has any, by the number of its cluster.
     recovery: BTreeMap<u64, Recovery>,
+    /// The sites and deciders of each region that names any, by the number of its cluster.
+    placements: BTreeMap<u64, Placement>,
+    sites: Vec<Site>,
 }
 
 /// Two maps are equal if their settings and regions are. Line numbers are ignored, so comments and
@@ -108,7 +122,8 @@ impl PartialEq for Regions {
     fn eq(&self, other: &Self) -> bool {
         (self.patience_ns, self.rate, &self.lost, &self.all)
             == (other.patience_ns, other.rate, &other.lost, &other.all)
-            && self.recovery == other.recovery
+            && (&self.recovery, &self.placements, &self.sites)
+                == (&other.recovery, &other.placements, &other.sites)
     }
 }
 
@@ -136,6 +151,8 @@ impl Regions {
             kept,
             lines,
             recovery: BTreeMap::new(),
+            placements: BTreeMap::new(),
+            sites: Vec::new(),
         }
     }
 
@@ -243,11 +260,17 @@ impl Regions {
     pub fn parts(&self) -> impl Iterator<Item = (String, usize, u32)> {
         let part = |what, line, text: String| (what, line, xxh3_64(text.as_bytes()) as u32);
         let regions = (self.all.iter().zip(&self.lines)).map(move |(one, line)| {
-            let text = format!("{one:?}{}", self.succeeds_line(one));
+            let text = format!(
+                "{one:?}{}{}",
+                self.succeeds_line(one),
+                self.placement_lines(one)
+            );
             part(format!("region {}", one.name), *line, text)
         });
         let settings = part("patience, rate or lost".to_owned(), 1, self.settings());
-        std::iter::once(settings).chain(regions)
+        let sites =
+            (!self.sites.is_empty()).then(|| part("a site".to_owned(), 1, self.site_sections()));
+        std::iter::once(settings).chain(regions).chain(sites)
     }
 
     /// Returns a hash of the map's content, which ignores comments, the order of keys, and the
@@ -261,7 +284,20 @@ impl Regions {
         for (old, new) in self.successions() {
             hash.update(format!("{new} succeeds {old}\n").as_bytes());
         }
+        for (cluster, placement) in &self.placements {
+            hash.update(format!("{cluster}\n{}", placement.to_toml()).as_bytes());
+        }
+        hash.update(self.site_sections().as_bytes());
         hash.digest()
+    }
+
+    /// Acts as [`Self::digest`], but also ignores the peering addresses, because two regions may
+    /// reach a third one under different addresses.
+    #[must_use]
+    pub fn digest_without_addresses(&self) -> u64 {
+        let mut map = self.clone();
+        map.all.iter_mut().for_each(|region| region.peering.clear());
+        map.digest()
     }
 
     /// Serializes the map as TOML, which `parse` reads back as an equal map.
@@ -275,6 +311,7 @@ impl Regions {
             );
             text += &format!("peering = {}\n", quoted(&region.peering));
             text += &self.succeeds_line(region);
+            text += &self.placement_lines(region);
             if region.decides {
                 text += "decides = true\n";
                 continue;
@@ -291,7 +328,7 @@ impl Regions {
                 text += &format!("suspense = {}\n", quoted(&recovery.suspense));
             }
         }
-        text
+        text + &self.site_sections()
     }
 }
 

@@ -248,6 +248,9 @@ prop_compose! {
             (0..9_u16).prop_map(|port| format!("peering = [\"127.0.0.1:{port}\"]\n")),
             (0..3_u8).prop_map(|name| format!("accounts_of = {{ r{name} = [\"1\"] }}\n")),
             Just("decides = true\n".to_owned()),
+            "[ -~]{0,3}".prop_map(|name| format!("sites = ['{name}']\n[[site]]\nname = '{name}'\n")),
+            any::<(f32, i8)>().prop_map(|(north, east)| format!("coordinates = [{north:?}, {east}]\n")),
+            (0..3_u8).prop_map(|name| format!("deciders = ['r{name}']\n")),
             "[ -~]{0,8}\n",
         ], 0..20),
     ) -> String {
@@ -314,4 +317,56 @@ fn a_successor_answers_for_former_clusters_and_only_that_changes_the_digest() {
     }
     let lost = format!("lost = [48]{}", with("succeeds = 48"));
     assert!(Regions::parse(lost.as_bytes()).is_err());
+}
+
+#[test]
+fn a_map_knows_sites_and_the_deciders_of_each_region() {
+    let site =
+        "[[site]]\nname = 'S\u{e3}o \"Paulo\\'\ncountry = 'BR'\ncoordinates = [-23.5, -46]\n";
+    let keys = "groups = 4\nsites = ['S\u{e3}o \"Paulo\\']\ndeciders = []\n";
+    let text = GOOD.replace("groups = 4\n", keys) + site;
+    let parse = |text: &str| Regions::parse(text.as_bytes());
+    let (map, plain) = (parse(&text).expect("a map"), parse(GOOD).expect("a map"));
+    transaction::regions::check(text.as_bytes());
+    assert_eq!(
+        Vec::from_iter(map.sites_of(&map.all[1]).map(|it| it.coordinates)),
+        [Some((-23.5, -46.0))]
+    );
+    assert_eq!([0, 1].map(|at| map.deciders_of(&map.all[at]).len()), [1, 0]);
+    assert_ne!(
+        map.digest_without_addresses(),
+        plain.digest_without_addresses()
+    );
+    let moved = parse(&GOOD.replace(":1900", ":1901")).expect("a map");
+    assert_eq!(
+        moved.digest_without_addresses(),
+        plain.digest_without_addresses()
+    );
+    for (wrong, error) in [
+        (
+            text.replace("[]", "['de']"),
+            "line 16: deciders is given with \"de\"",
+        ),
+        (
+            text.replace("[]", "['north', 'north']"),
+            "line 16: deciders is given with \"north\"",
+        ),
+        (text.replace(site, ""), "line 15: sites is given with"),
+        (
+            text.replace("-23.5", "nan"),
+            "line 28: coordinates is [nan, -46]",
+        ),
+        (
+            text.replace("-23.5", "-123.5"),
+            "line 28: coordinates is [-123.5, -46]",
+        ),
+        (
+            text.replace("country", "cluster"),
+            "line 27: a [[site]] has no key `cluster`",
+        ),
+        (text.clone() + site, "line 30: name is 'S"),
+    ] {
+        let found = parse(&wrong).expect_err(error).to_string();
+        assert!(found.starts_with(error), "{found}");
+    }
 }

@@ -199,7 +199,7 @@ impl Cluster {
         self.healthy
     }
 
-    /// Returns whether the cluster is healthy apart from its object store and its backup.
+    /// Returns whether the cluster is healthy apart from its object store, its backup and other regions.
     #[must_use]
     pub const fn is_replicated(&self) -> bool {
         self.replicated
@@ -283,8 +283,7 @@ pub fn judge(answers: &[Answered]) -> Cluster {
         .all(|node| node.trouble.is_none() && node.storage.as_deref() != Some("full"));
     let troubles = troubles::find(answers, &commit, &without, members);
     let failures = || troubles.iter().filter(|found| found.trouble.is_failure);
-    let works =
-        failures().all(|found| matches!(&*found.trouble.what, "store_fails" | "backup_old"));
+    let works = failures().all(|found| kinds::spares_replication(&found.trouble.what));
     let replicated = whole && works && tolerated.is_some() && fewest >= members;
     let healthy = replicated && failures().next().is_none();
     let verdict = match tolerated {

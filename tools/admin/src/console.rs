@@ -4,6 +4,7 @@
 //! - Text reaches a page only through the template engine, which escapes it.
 //! - Colour is never the only signal, and every chart has its numbers beside it.
 
+mod bank;
 mod details;
 pub(crate) mod groups;
 mod map;
@@ -25,8 +26,9 @@ use crate::words::{display_nanos, timestamp};
 /// The path of a page, its title, and the function that renders its content.
 type Page = (&'static str, &'static str, fn(&View<'_>) -> Markup);
 
-pub(crate) const PAGES: [Page; 5] = [
+pub(crate) const PAGES: [Page; 6] = [
     ("/", "Overview", overview::page),
+    ("/bank", "Bank", bank::page),
     ("/groups", "Groups", groups::page),
     ("/latency", "Latency", times::page),
     ("/events", "Events", details::events),
@@ -138,7 +140,9 @@ fn frame(view: &View<'_>, name: &str, content: &Markup) -> Markup {
                     strong { "Quorate" }
                     span.soft id="who" { "cluster " (identity.cluster) ", node " (identity.node) }
                     nav aria-label="Pages" {
-                        @for (to, name, _) in PAGES { (tab(&format!(".{to}"), name, to == path)) }
+                        @for (to, name, _) in PAGES {
+                            @if to != "/bank" || view.watch.reading.bank.is_some() { (tab(&format!(".{to}"), name, to == path)) }
+                        }
                     }
                     span.soft id="time" { (timestamp(view.watch.wall).get(11..19).unwrap_or_default()) " UTC" }
                     button id="pause" aria-pressed="false" hidden { "Pause" }

@@ -24,3 +24,13 @@ pub(crate) fn halts(what: &str) -> bool {
 pub(crate) fn title(what: &str) -> &str {
     KINDS.get(rank(what)).map_or(what, |kind| kind.2)
 }
+
+/// Returns whether a trouble of this kind says nothing about the health of the own cluster.
+pub(crate) fn concerns_other_regions(what: &str) -> bool {
+    matches!(what, REGION_SILENT | DECIDER_DOWN | MAP_DIFFERS)
+}
+
+/// Returns whether the cluster's replicas are all in order despite a failure of this kind.
+pub(crate) fn spares_replication(what: &str) -> bool {
+    matches!(what, STORE_FAILS | BACKUP_OLD) || concerns_other_regions(what)
+}

@@ -10,6 +10,7 @@
 
 pub mod access;
 mod backup;
+pub mod bank;
 pub mod cluster;
 mod console;
 pub mod events;
@@ -19,6 +20,7 @@ mod histogram;
 mod http;
 pub mod json;
 pub mod kinds;
+pub mod labels;
 pub mod metrics;
 mod peers;
 pub mod readiness;

@@ -1,12 +1,13 @@
 //! Renders the node's metrics in the Prometheus text format, version 0.0.4, from one table.
 //!
 //! No label names a group, an account or a client. A node therefore has at most 1,400 series, even
-//! with 256 cores in a cluster of 128 nodes.
+//! with 256 cores in a cluster of 128 nodes, and three more for each other cluster in its map.
 
 use std::fmt::{Display, Write};
 use std::fs;
 
 use engine::monitor::{BUCKET_BOUNDS_NS, STAGES};
+use engine::region::bank::{Bank, RegionView};
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
@@ -62,6 +63,11 @@ const METRICS: &[Metric] = &[
     ("quorate_peer_round_trip_seconds", "peer", "Shortest recent round-trip time to the peer", |w, s| s.peers(w, |peer| peer.round_trip_ns.map(seconds))),
     ("quorate_peer_clock_offset_seconds", "peer", "Offset of the peer's clock; positive if it is ahead of this node's", |w, s| s.peers(w, |peer| Some(peer.clock_ahead_ns? as f64 / 1e9))),
     ("quorate_peer_waiting_bytes", "peer", "Bytes queued for sending to the peer", |w, s| s.peers(w, |peer| Some(peer.waiting_bytes as f64))),
+    ("quorate_region_up", "region", "1 if the other region or decision cluster answers and can write", |w, s| s.regions(w, |_, _, other| Some((!other.health.is_down()).into()))),
+    ("quorate_region_round_trip_seconds", "region", "Shortest recent round-trip time to the other region", |w, s| s.regions(w, |bank, own, other| bank.round_trip_ns(own, other).map(seconds))),
+    ("quorate_region_incoming_payments_per_second", "region", "Payments from the other region in the last ten seconds; every node reports its region's total", |w, s| s.regions(w, |bank, own, other| Some(bank.payments_per_second(other, own)))),
+    ("quorate_open_payments", "", "Open payments between regions in this node's groups", |w, s| s.maybe(open_payments(w).map(|open| open.0))),
+    ("quorate_open_payment_age_seconds", "", "Age of the oldest open payment between regions", |w, s| s.maybe(open_payments(w).map(|open| seconds(open.1)))),
     ("quorate_connections", "", "Open connections to the cores", |w, s| s.one(w.reading.counters.connections)),
     ("quorate_connections_refused_total", "", "Connections that the cores have refused", |w, s| s.one(w.reading.counters.connections_refused)),
     ("quorate_gateway_connections", "", "Open connections of TigerBeetle clients", |w, s| s.maybe(w.reading.gateway["connections"].as_u64())),
@@ -168,11 +174,36 @@ impl Samples<'_> {
         }
     }
 
+    /// Writes a sample for each other cluster of the map. `value` gets the own region before it.
+    fn regions(
+        &mut self,
+        watch: &Watch,
+        value: fn(&Bank, &RegionView, &RegionView) -> Option<f64>,
+    ) {
+        let Some((bank, own)) = own_region(watch) else {
+            return;
+        };
+        for other in bank.regions.iter().filter(|other| other.name != own.name) {
+            if let Some(value) = value(bank, own, other) {
+                self.put("", &[&other.name], value);
+            }
+        }
+    }
+
     fn tables(&mut self, watch: &Watch, value: fn(&Table) -> f64) {
         for (name, table) in &watch.reading.tables {
             self.put("", &[&name.replace(' ', "_")], value(table));
         }
     }
+}
+
+fn own_region(watch: &Watch) -> Option<(&Bank, &RegionView)> {
+    let bank = watch.reading.bank.as_deref()?;
+    Some((bank, bank.region(&bank.seen_from)?))
+}
+
+fn open_payments(watch: &Watch) -> Option<(u64, u64)> {
+    own_region(watch)?.1.open_payments()
 }
 
 fn build_info(watch: &Watch, samples: &mut Samples<'_>) {

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use engine::addresses::place::Place;
 use engine::monitor::{CoreReport, GroupReport, Identity, Monitor, Stage};
+use engine::region::bank::Bank;
 use rustix::process::{Resource, getrlimit};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -45,6 +47,8 @@ pub(crate) struct Reading {
     pub(crate) troubles: Vec<Trouble>,
     #[serde(skip)]
     pub(crate) gateway: Value,
+    #[serde(skip)]
+    pub(crate) bank: Option<Arc<Bank>>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize)]
@@ -186,6 +190,7 @@ impl Reading {
         reading.backup = Backup::of(&network);
         let of_backup = reading.backup.as_ref().and_then(|it| it.trouble.clone());
         reading.troubles.extend(of_backup);
+        reading.bank = monitor.bank();
         reading.gateway = network["tigerbeetle"].clone();
         reading.mappings_max = std::fs::read_to_string("/proc/sys/vm/max_map_count")
             .ok()

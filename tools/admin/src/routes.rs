@@ -68,6 +68,13 @@ pub(crate) fn costly(request: &Request<'_>, state: &State) -> Response {
     match request.path {
         "/metrics" => Response::ok("text/plain; version=0.0.4", metrics::render(&watch)),
         "/status" => Response::ok("application/json", status(&watch)),
+        "/status/bank" => match &watch.reading.bank {
+            Some(bank) => Response::ok("application/json", json::write(&**bank)),
+            None => Response::plain(
+                "404 Not Found",
+                "this node is in no region, or is still starting",
+            ),
+        },
         "/status/groups" => match Selection::of(request, &monitor) {
             Ok(selection) => Response::ok("application/json", groups(&selection)),
             Err(why) => Response::plain("400 Bad Request", why),
@@ -76,7 +83,7 @@ pub(crate) fn costly(request: &Request<'_>, state: &State) -> Response {
             Some(page) => Response::ok("text/html", page),
             None => Response::plain(
                 "404 Not Found",
-                "the paths are /, /live, /ready, /metrics, /status and /status/groups",
+                "the paths are /, /live, /ready, /metrics, /status, /status/groups and /status/bank",
             ),
         },
     }

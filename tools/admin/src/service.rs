@@ -133,6 +133,7 @@ fn look(state: &State, logged: &mut BTreeMap<String, u64>) {
         .saturating_sub(watch.reading.counters.installs);
     watch.take(reading, now, SystemClock.wall());
     monitor.publish(serde_json::to_value(watch.summary()).unwrap_or_default());
+    monitor.describe(|report| watch.describe(report));
     if watch.has_caught_up && !had_caught_up {
         events::say(
             Level::Info,

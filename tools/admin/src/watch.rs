@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use engine::monitor::Stage;
+use engine::region::bank::{Health, NodeReport};
 use serde::Serialize;
 
 use crate::histogram::{self, Stages};
@@ -262,7 +263,39 @@ impl Watch {
     }
 
     pub(crate) fn verdict(&self) -> Verdict {
-        let has_failure = self.troubles.iter().any(|trouble| trouble.is_failure);
+        self.verdict_if(self.troubles.iter().any(|trouble| trouble.is_failure))
+    }
+
+    /// Returns the verdict without regard to other regions, which would otherwise all be degraded
+    /// because one of them is down.
+    pub(crate) fn own_verdict(&self) -> Verdict {
+        self.verdict_if(self.own_troubles().any(|trouble| trouble.is_failure))
+    }
+
+    fn own_troubles(&self) -> impl Iterator<Item = &Trouble> {
+        (self.troubles.iter()).filter(|trouble| !kinds::concerns_other_regions(&trouble.what))
+    }
+
+    /// Fills in the node's report for other regions.
+    pub(crate) fn describe(&self, report: &mut NodeReport) {
+        let summary = self.summary();
+        report.health = match self.own_verdict() {
+            Verdict::Starting => Health::Unknown,
+            Verdict::Healthy => Health::Healthy,
+            Verdict::Degraded => Health::Degraded,
+            Verdict::Unavailable => Health::Unavailable,
+        };
+        report.troubles = self
+            .own_troubles()
+            .map(|trouble| trouble.what.clone())
+            .collect();
+        report.troubles.dedup();
+        report.leads = self.reading.led_by(summary.node);
+        (report.version, report.site) = (summary.version, summary.location);
+        (report.coordinates, report.round_trips_ns) = (summary.coordinates, summary.round_trips_ns);
+    }
+
+    fn verdict_if(&self, has_failure: bool) -> Verdict {
         let is_halted = (self.troubles.iter()).any(|trouble| kinds::halts(&trouble.what));
         match has_failure {
             true if is_halted || self.failures_tolerated().is_some_and(i32::is_negative) => {

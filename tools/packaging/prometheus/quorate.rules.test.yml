@@ -172,6 +172,21 @@ tests:
       - { eval_time: 1450m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateVersionsDiffer"}', value: 1 }] }
   - interval: 1m
     input_series:
+      - { series: 'quorate_region_up{region="us"}', values: 1x30 0x30 }
+      - { series: 'quorate_region_up{region="jp"}', values: 1x60 }
+      - { series: 'quorate_troubles{what="region_silent"}', values: 0x30 2x30 }
+    promql_expr_test:
+      - { eval_time: 30m, expr: *firing, exp_samples: [] }
+      - { eval_time: 31m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateRegionDown"}', value: 1 }] }
+      - { eval_time: 31m, expr: 'count by (region) (ALERTS)', exp_samples: [{ labels: '{region="us"}', value: 1 }] }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_troubles{what="map_not_taken"}', values: 0x30 1x30 }
+    promql_expr_test:
+      - { eval_time: 45m, expr: *firing, exp_samples: [] }
+      - { eval_time: 46m, expr: *firing, exp_samples: [{ labels: '{alertname="QuorateMapsDiffer"}', value: 1 }] }
+  - interval: 1m
+    input_series:
       - { series: 'quorate_troubles{what="region_went_back"}', values: 0x30 2x30 }
     promql_expr_test:
       - { eval_time: 30m, expr: *firing, exp_samples: [] }

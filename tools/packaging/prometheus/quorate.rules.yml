@@ -145,6 +145,19 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.instance }} is wrong ({{ $labels.what }})"
           description: Check the time server with timedatectl.
+      - alert: QuorateRegionDown
+        expr: quorate_region_up == 0 and on (instance) quorate_troubles{what=~"region_silent|decider_down"} > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.region }} does not answer {{ $labels.instance }}, or cannot write"
+          description: quorate status --bank shows the cause.
+      - alert: QuorateMapsDiffer
+        expr: quorate_troubles{what=~"map_differs|map_not_taken"} > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Not all nodes have the map of {{ $labels.instance }} ({{ $labels.what }})"
+          description: quorate status --bank names the regions, and quorate status says why a node refuses its file.
       - alert: QuorateRegionsDisagree
         expr: quorate_troubles{what="region_went_back"} > 0
         labels: { severity: critical }

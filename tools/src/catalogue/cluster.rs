@@ -122,7 +122,7 @@ entries! {
             it by themselves. Running the same command again sends it to the other groups and waits again. Do not stop a \
             node that is being removed before the command has succeeded." }
     MAP_NOT_EVERYWHERE { code: "E4060", title: "not every node is known to have this map of regions", exit: Failed,
-        fix: ["copy the map to the node that the cause names and restart it, then run the same command again",
+        fix: ["copy the map to the node that the cause names, wait for `quorate status --bank --until same-map`, then run the same command again",
             "if that node is permanently lost, remove it from its cluster:  quorate members --remove NODE"],
         explanation: "A node with an older map still accepts payments and decisions from a surviving node of a cluster that \
             has been replaced. A reconciliation therefore begins only when every node of every region reports the clusters \

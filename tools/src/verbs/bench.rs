@@ -8,6 +8,8 @@ mod roll;
 mod sites;
 mod world;
 
+pub(crate) use self::world::read_atlas;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

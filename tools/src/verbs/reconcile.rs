@@ -2,15 +2,13 @@
 
 mod report;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use engine::addresses::place::Place;
 use engine::clock::SystemClock;
 use engine::region::reconcile::{Cluster, Options, ReconcileError, reconcile};
 use jiff::tz::TimeZone;
-use net::tls::name::Holder;
 use transaction::regions::{Region, Regions};
 
 use crate::answer::{Answer, formatted};
@@ -18,9 +16,9 @@ use crate::catalogue::{cluster, usage};
 use crate::choices::Output;
 use crate::failure::Failure;
 use crate::moment::{Typed, parse_moment};
-use crate::nodes::Nodes;
+use crate::nodes::regions::{self, parse_named};
 use crate::quantity::parse_positive_duration;
-use crate::{certificates, client, refusal};
+use crate::{client, refusal};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -63,15 +61,6 @@ pub(crate) struct Arguments {
     /// How long to wait for a group's answer
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_positive_duration)]
     timeout: Duration,
-}
-
-fn parse_named(text: &str) -> Result<(String, String), String> {
-    let halves = text
-        .split_once('=')
-        .filter(|(name, value)| !name.is_empty() && !value.is_empty());
-    let (name, value) =
-        halves.ok_or("begin with the region's name and an equals sign, as in de=")?;
-    Ok((name.to_owned(), value.to_owned()))
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
@@ -119,11 +108,11 @@ fn check_names(arguments: &Arguments, map: &Regions) -> Result<(), Failure> {
             return Err(wrong(format!("the map has no region {name}"), flag, &fix));
         }
     }
-    match map
-        .all
-        .iter()
-        .find(|region| given(&arguments.region, region).next().is_none())
-    {
+    match map.all.iter().find(|region| {
+        regions::given(&arguments.region, &region.name)
+            .next()
+            .is_none()
+    }) {
         Some(Region { name, .. }) => {
             let cause =
                 format!("region {name} has no address, but every cluster of the map must answer");
@@ -137,43 +126,12 @@ fn check_names(arguments: &Arguments, map: &Regions) -> Result<(), Failure> {
     }
 }
 
-/// Returns the values that a flag gives for a region.
-fn given<'a>(values: &'a [(String, String)], region: &'a Region) -> impl Iterator<Item = &'a str> {
-    let own = values.iter().filter(|(name, _)| *name == region.name);
-    own.map(|(_, value)| value.as_str())
-}
-
 fn connect(arguments: &Arguments, region: &Region) -> Result<Cluster, Failure> {
-    let (mut addresses, mut config) = (Vec::new(), None);
-    for value in given(&arguments.region, region) {
-        if Path::new(value).is_file() {
-            config = Some(PathBuf::from(value));
-            continue;
-        }
-        for address in value.split(',') {
-            addresses.push(address.parse::<Place>().map_err(|error| {
-                let cause = format!("{address} is neither a file nor an address: {error}");
-                wrong(
-                    cause,
-                    "--region",
-                    "give HOST:PORT of a node, or its settings file",
-                )
-            })?);
-        }
-    }
-    let (mut client, mut operator) = (None, None);
-    for dir in given(&arguments.tls, region).map(PathBuf::from) {
-        let tls = certificates::open_valid(&dir)?;
-        match tls.certificate().name.holder {
-            Holder::Operator(_) => operator = Some((dir, tls)),
-            _ => client = Some(dir),
-        }
-    }
-    let dir = client.or_else(|| Some(operator.as_ref()?.0.clone()));
-    let nodes = Nodes::new(Some(region.cluster), addresses, dir).with_config(config);
+    let named = (&arguments.region[..], &arguments.tls[..]);
+    let (nodes, operator) = regions::nodes_of(named, &region.name, Some(region.cluster))?;
     let cluster = Cluster::new(nodes.discover(arguments.timeout)?);
     Ok(match operator {
-        Some((_, tls)) => cluster.with_operator(tls),
+        Some(tls) => cluster.with_operator(tls),
         None => cluster,
     })
 }

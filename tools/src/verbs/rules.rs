@@ -126,7 +126,7 @@ impl Connection {
 }
 
 /// Reads a file of rules, without its signatures.
-fn read_file(path: &Path) -> Result<File, Failure> {
+pub(super) fn read_file(path: &Path) -> Result<File, Failure> {
     // The parser has the message for a file that is somewhat too large.
     let bytes = wal::whole_file::read(path, 16 * TEXT_BYTES_MAX as u64).map_err(|error| {
         let failure = Failure::new(

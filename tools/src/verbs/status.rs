@@ -1,12 +1,13 @@
 //! `quorate status`: shows whether a cluster is healthy, and which nodes lead.
 
+pub(crate) mod bank;
 mod roll_call;
 mod watch;
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use admin::cluster::{self, Answered, Page};
+use admin::cluster::{self, Answered, Cluster, Page};
 use admin::summary::Trouble;
 use clap::Args;
 use engine::client::discovery;
@@ -27,6 +28,7 @@ Examples:
   quorate status --cluster 7 --addresses 10.0.0.1:4000,10.0.0.2:4000,10.0.0.3:4000
   quorate status --cluster 1 --addresses 127.0.0.1:4000 --timeout 500ms --output json
   quorate status --cluster 1 --addresses 127.0.0.1:4000 --watch
+  quorate status --addresses 127.0.0.1:4000 --bank
 
 The first line says whether the cluster is healthy, degraded or unavailable, and how many more \
 nodes may fail. Any problems follow, each with its duration and remedy. The exit code is 0 if the \
@@ -52,9 +54,14 @@ pub(crate) struct Arguments {
     watch: Option<Duration>,
 
     /// Wait until the cluster is in this state and every node has caught up. `replicated` is healthy
-    /// apart from the object store and the backup
-    #[arg(long, value_name = "STATE", value_parser = ["healthy", "replicated"])]
+    /// apart from the object store, the backup and other regions. `same-map` needs --bank, and waits
+    /// until all nodes of all regions have the same map
+    #[arg(long, value_name = "STATE", value_parser = ["healthy", "replicated", "same-map"], requires_if("same-map", "bank"))]
     until: Option<String>,
+
+    /// Show all regions of the map, as a node of this cluster sees them
+    #[arg(long)]
+    bank: bool,
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
@@ -66,11 +73,31 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
 
 /// Queries all nodes once, and returns the report.
 fn look(arguments: &Arguments, call: &mut RollCall, output: Output) -> Result<Answer, Failure> {
-    let contact = arguments.nodes.contact()?;
+    if arguments.bank {
+        return bank::look(arguments, output);
+    }
+    let cluster = judge(&arguments.nodes, arguments.timeout, call)?;
+    let text = match output {
+        Output::Text => cluster::render(&cluster, arguments.watch.is_some()),
+        Output::Json => to_json(&cluster),
+    };
+    let is_reached = match arguments.until.as_deref() {
+        None => cluster.is_healthy(),
+        Some("healthy") => cluster.is_healthy() && cluster.is_ready(),
+        Some(_) => cluster.is_replicated() && cluster.is_ready(),
+    };
+    Ok(Answer::looked(text, is_reached))
+}
+
+/// Asks all nodes of a cluster once, and returns its health.
+pub(crate) fn health(nodes: &Nodes, timeout: Duration) -> Result<Cluster, Failure> {
+    judge(nodes, timeout, &mut RollCall::default())
+}
+
+fn judge(nodes: &Nodes, timeout: Duration, call: &mut RollCall) -> Result<Cluster, Failure> {
+    let contact = nodes.contact()?;
     let answers = call.take(&contact.addresses, |place| {
-        let answer = Nodes::ask_at(place, |address| {
-            ask_node(contact, address, arguments.timeout)
-        });
+        let answer = Nodes::ask_at(place, |address| ask_node(contact, address, timeout));
         answer.map(|(_, present)| present)
     });
     if answers.iter().all(|(_, answer)| answer.is_err()) {
@@ -89,17 +116,7 @@ fn look(arguments: &Arguments, call: &mut RollCall, output: Output) -> Result<An
             )
         })
         .collect();
-    let cluster = cluster::judge(&answers);
-    let text = match output {
-        Output::Text => cluster::render(&cluster, arguments.watch.is_some()),
-        Output::Json => to_json(&cluster),
-    };
-    let is_reached = match arguments.until.as_deref() {
-        None => cluster.is_healthy(),
-        Some("healthy") => cluster.is_healthy() && cluster.is_ready(),
-        Some(_) => cluster.is_replicated() && cluster.is_ready(),
-    };
-    Ok(Answer::looked(text, is_reached))
+    Ok(cluster::judge(&answers))
 }
 
 /// Fetches all status pages of all cores of a node. A silent core other than core 0 is reported as

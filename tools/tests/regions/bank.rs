@@ -37,6 +37,8 @@ pub(crate) struct Member {
     pub(crate) listen: SocketAddr,
     pub(crate) gateway: SocketAddr,
     pub(crate) peering: SocketAddr,
+    /// The flags that the node gets at its next start, besides those of its region.
+    pub(crate) more_flags: Vec<String>,
 }
 
 /// The properties of a bank that differ between tests.
@@ -106,6 +108,7 @@ impl Bank {
                 listen: free_address(1),
                 gateway: free_address(1),
                 peering: free_address(1),
+                more_flags: Vec::new(),
             };
             Region {
                 name,
@@ -236,7 +239,9 @@ impl Bank {
             &tls.display().to_string(),
         ]
         .map(str::to_owned)
-        .to_vec()
+        .into_iter()
+        .chain(region.nodes[node].more_flags.clone())
+        .collect()
     }
 
     /// Starts a region, or kills it and starts it again.

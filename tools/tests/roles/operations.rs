@@ -124,7 +124,9 @@ pub(super) fn bodies(row: &Operation) -> Vec<Vec<u8>> {
         ledger::instruction::operation::GET_POSTED_PAYMENTS => Some(vec![0; 16]),
         ledger::instruction::operation::LOOKUP_PAYMENTS => Some(number.as_bytes().to_vec()),
         GET_RULES => Some(vec![0; 8]),
-        GET_TRAIL | GET_REFUSALS => Some(vec![0; 16]),
+        GET_TRAIL | GET_REFUSALS | ledger::instruction::operation::TRACE_PAYMENT => {
+            Some(vec![0; 16])
+        }
         GET_OPEN_TRANSACTIONS => Some(OpenFilter::default().as_bytes().to_vec()),
         _ => None,
     };

@@ -25,7 +25,7 @@ const BELOW_THE_ENGINE: [&str; 10] = [
 
 /// Each member of the workspace, with the crates that it may import (docs/architecture.md,
 /// "Crates").
-const PLAN: [(&str, &[&str]); 21] = [
+const PLAN: [(&str, &[&str]); 22] = [
     ("wal", &[]),
     ("wal/sealed", &[]),
     ("wal/cold", &["wal"]),
@@ -79,6 +79,7 @@ const PLAN: [(&str, &[&str]); 21] = [
         ],
     ),
     ("tools/export", &["engine/ledger", "engine", "tools/tables"]),
+    ("tools/plan", &["net"]),
     (
         "tools/sim",
         &[
@@ -109,6 +110,8 @@ const PLAN: [(&str, &[&str]); 21] = [
             "engine",
             "engine/rules",
             "tools/rulebook",
+            "tools/admin",
+            "tools/plan",
         ],
     ),
     (
@@ -127,6 +130,7 @@ const PLAN: [(&str, &[&str]); 21] = [
             "tools/tables",
             "tools/api",
             "tools/export",
+            "tools/plan",
             "bench",
             "engine/rules",
             "tools/rulebook",

@@ -98,6 +98,7 @@ impl EventRow {
         if let Some(ending) = record.ending {
             row.0.user_data_64 |= HAS_ENDING | u64::from(ending.skipped) << 48;
             row.0.pending_id = joined(ending.timestamp, record.events_hash).into();
+            row.0.credit_account_id = u128::from(ending.since).into();
         }
         row.0.user_data_32 = status.into();
         row.0.timeout = record.events.into();
@@ -199,6 +200,7 @@ impl EventRow {
             ending: self.ends_intent().then(|| Ending {
                 timestamp: self.0.pending_id.get() as u64,
                 skipped: (self.0.user_data_64.get() >> 48) as u8,
+                since: self.0.credit_account_id.get() as u64,
             }),
         })
     }

@@ -247,6 +247,7 @@ impl Transacting<'_> {
         let mut ending = Ending {
             timestamp: now,
             skipped: (self.at.at(1) - now - 1) as u8,
+            since: head.since.get(),
         };
         if decision == Decision::Post {
             self.post(

@@ -296,7 +296,7 @@ impl Transacting<'_> {
             refusal: Some((event, status)),
             ending: self.books.has_safe_retries.then_some(Ending {
                 timestamp: self.at.first,
-                skipped: 0,
+                ..Ending::default()
             }),
             ..Record::default()
         };

@@ -52,6 +52,7 @@ pub(super) fn may_read(permit: &Permit, read: &Read<'_>) -> bool {
         | Read::GetPostedPayments(_)
         | Read::LookupPayments(_)
         | Read::LookupPaymentTransfers(_)
+        | Read::TracePayment(_)
         | Read::FindUsedIds(_)
         | Read::GetTrail(_)
         | Read::GetRefusals(_) => permit.shows_all(),

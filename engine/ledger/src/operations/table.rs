@@ -128,6 +128,10 @@ macro_rules! operation_table {
                 /// under that reservation's id; see [`crate::transaction::reservation_id`].
                 220 LOOKUP_PAYMENT_TRANSFERS LookupPaymentTransfers [U128; EVENTS_MAX] => (Transfer)
                     {} by [Client Auditor];
+                /// Returns the times of this group's part of the transaction that has the given number,
+                /// or whose posted or open transfer has the given id.
+                234 TRACE_PAYMENT TracePayment {EventId} => (PaymentTrace) {}
+                    by [Client Auditor Operator];
                 /// Returns those of the given ids that belong to a transfer or are used up.
                 221 FIND_USED_IDS FindUsedIds [U128; EVENTS_MAX] => (U128) {} by [Client Auditor];
                 /// Returns the state of the group's rules, and the record of one version.

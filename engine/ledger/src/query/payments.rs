@@ -7,8 +7,8 @@ use crate::chapter::event_row::{EventRow, RowKind};
 use crate::query::walk::{STEP_ROWS, Walk, read};
 use crate::query::{SEARCH, cursor, each_id};
 use crate::records::filter::Period;
-use crate::records::limits::TIMESTAMP_MAX;
-use crate::records::payment::{PaymentPart, PostedFilter};
+use crate::records::limits::{EVENTS_MAX, TIMESTAMP_MAX};
+use crate::records::payment::{PaymentPart, PaymentTrace, PostedFilter};
 use crate::records::row::{Record, TransferRow};
 use crate::records::transaction::{State, is_first, number_of, place_of, reservation_id};
 use crate::records::transfer::{Transfer, TransferFlags};
@@ -90,18 +90,8 @@ pub(crate) fn lookup(books: &Books) -> Box<dyn Cursor> {
         let books = slice.books;
         let numbers = <[U128]>::ref_from_bytes(slice.body).unwrap_or_default();
         for number in numbers.iter().skip(done).map(|number| number.get()) {
-            let answer = books.state_before(number, end, 0);
-            let state = answer.state.get();
-            if state != State::Unknown as u32 {
-                let since = books.transactions.intents.get(number);
-                let since = since.map(|intent| intent.head.since).or_else(|| {
-                    let first = books.transfers.event_of(reservation_id(number, 0))?;
-                    (state == State::Reserved as u32).then_some(first.fields().timestamp)
-                });
-                let timestamp = since.unwrap_or(answer.timestamp);
-                let record = books.record_of(number).unwrap_or_default();
-                let part = part(number, &record, state, timestamp.get());
-                slice.reply.extend_from_slice(part.as_bytes());
+            if let Some(trace) = trace_of(books, number, end) {
+                slice.reply.extend_from_slice(trace.part.as_bytes());
             }
             done += 1;
             if !(slice.spend)(SEARCH) {
@@ -109,6 +99,70 @@ pub(crate) fn lookup(books: &Books) -> Box<dyn Cursor> {
             }
         }
         done >= numbers.len()
+    })
+}
+
+/// Returns the group's part of a transaction as it was when the table had `end` rows.
+fn trace_of(books: &Books, number: u128, end: usize) -> Option<PaymentTrace> {
+    let answer = books.state_before(number, end, 0);
+    let state = Some(answer.state.get()).filter(|state| *state != State::Unknown as u32)?;
+    let record = books.record_of(number).unwrap_or_default();
+    let since = match (books.transactions.intents.get(number), record.ending) {
+        (Some(intent), _) => Some(intent.head.since.get()),
+        (None, Some(ending)) => Some(ending.since),
+        (None, None) => (books.transfers.event_of(reservation_id(number, 0)))
+            .map(|first| first.fields().timestamp.get()),
+    };
+    let is_open =
+        state == State::Reserved as u32 || books.transactions.intents.get(number).is_some();
+    let timestamp = since.filter(|_| is_open).unwrap_or(answer.timestamp.get());
+    let mut trace = PaymentTrace::default();
+    (trace.part, trace.status) = (part(number, &record, state, timestamp), answer.status);
+    trace.reserved_at.set(since.unwrap_or(0));
+    Some(trace)
+}
+
+/// Begins `trace_payment`. A posted transfer leads to its transaction through the next record of an
+/// intent, which directly follows the intent's rows.
+pub(crate) fn trace(books: &Books, id: u128) -> Box<dyn Cursor> {
+    let (end, mut passed, mut rows) = (books.transfers.len(), 0, Vec::new());
+    cursor(move |slice| {
+        let books = slice.books;
+        let mut number =
+            Some(id).filter(|id| number_of(*id) == *id && books.record_of(*id).is_some());
+        number = number.or_else(|| books.transactions.intents.holder_of(id));
+        let posted = books.transfers.find_transfer(id).map(|row| row.0 as usize);
+        if let Some(first) = posted.filter(|row| number.is_none() && *row < end) {
+            let transfer = books.transfers.row(TransferRow::new(first));
+            number = books
+                .is_of_transaction(&transfer)
+                .then(|| number_of(transfer.pending_id.get()));
+            while number.is_none() && passed <= EVENTS_MAX && first + passed < end {
+                rows.clear();
+                read(
+                    books,
+                    first + passed..end.min(first + passed + STEP_ROWS),
+                    &mut rows,
+                );
+                if let Some(at) = rows.iter().position(EventRow::ends_intent) {
+                    let is_its =
+                        |it: &Record| it.refusal.is_none() && passed + at <= it.events as usize;
+                    number = rows[at]
+                        .as_record()
+                        .filter(is_its)
+                        .map(|_| rows[at].fields().id.get());
+                    break;
+                }
+                passed += STEP_ROWS;
+                if !(slice.spend)(STEP_ROWS) {
+                    return false;
+                }
+            }
+        }
+        if let Some(trace) = number.and_then(|number| trace_of(books, number, end)) {
+            slice.reply.extend_from_slice(trace.as_bytes());
+        }
+        true
     })
 }
 

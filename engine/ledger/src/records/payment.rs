@@ -4,6 +4,7 @@
 //! operation                   request                       reply
 //! get_posted_payments (218)   one PostedFilter (16 bytes)   PaymentPart (80 bytes), ...
 //! lookup_payments (219)       transaction numbers           a PaymentPart for each known one
+//! trace_payment (234)         a number or a transfer's id   a PaymentTrace (96 bytes), or nothing
 //! ```
 
 use zerocopy::little_endian::{U32, U64, U128};
@@ -77,6 +78,32 @@ pub struct PaymentPart {
 }
 
 const _: () = assert!(size_of::<PostedFilter>() == 16 && size_of::<PaymentPart>() == 80);
+
+/// One group's part of a cross-group transaction, with the times of its steps.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    FromBytes,
+    IntoBytes,
+    Immutable,
+    KnownLayout,
+    Unaligned,
+)]
+#[repr(C)]
+#[non_exhaustive]
+pub struct PaymentTrace {
+    /// The part, whose timestamp is that of its last step.
+    pub part: PaymentPart,
+    /// The timestamp at which the group reserved the part or last renewed it, or 0 if it never did.
+    pub reserved_at: U64,
+    /// The status with which the transaction has failed, or 0.
+    pub status: U32,
+    reserved: U32,
+}
 
 impl PaymentPart {
     /// Returns whether the part is in this state.

@@ -58,6 +58,8 @@ pub(crate) struct Ending {
     pub(crate) timestamp: u64,
     /// The number of nanoseconds between the timestamps of consecutive events, minus one.
     pub(crate) skipped: u8,
+    /// The timestamp at which the intent was made or last renewed, or 0 if there was none.
+    pub(crate) since: u64,
 }
 
 impl Record {

@@ -161,6 +161,12 @@ impl Intents {
         !self.is_empty() && self.ids.contains_key(&id)
     }
 
+    /// Returns the number of the intent that holds an id.
+    pub(crate) fn holder_of(&self, id: u128) -> Option<u128> {
+        let mut open = self.holds(id).then(|| self.open.iter())?;
+        open.find_map(|(number, intent)| intent.ids().any(|one| one == id).then_some(*number))
+    }
+
     pub(crate) fn claim(&self, account: u128) -> Option<&Claim> {
         self.claims.get(&account)
     }

@@ -46,6 +46,8 @@ kinds! {
     REPLICA_DAMAGED = "replica_damaged", Engine, "A replica lost data";
     HISTORY_MISSING = "history_missing", Engine, "A part of the old history is out of reach";
     HISTORY_INCOMPLETE = "history_incomplete", Engine, "A replica still copies old history";
+    REGION_SILENT = "region_silent", Everybody, "Another region takes no payments";
+    DECIDER_DOWN = "decider_down", Everybody, "A decision cluster takes no decisions";
     REGION_WENT_BACK = "region_went_back", Engine, "Another region has lost payments";
     TRANSACTION_STUCK = "transaction_stuck", Engine, "Money stays reserved for another region";
     BACKUP_OLD = "backup_old", Everybody, "The backup is old";
@@ -68,10 +70,11 @@ kinds! {
     KEYS_MISSING = "keys_missing", Engine, "A node does not encrypt what its peers encrypt";
     KEYS_DIFFER = "keys_differ", Engine, "Nodes have different keys";
     SETTINGS_NOT_TAKEN = "settings_not_taken", Watch, "The settings file is not in force";
+    MAP_NOT_TAKEN = "map_not_taken", Engine, "The file with the map of regions is not in force";
     NOT_ASKED = "not_asked", Status, "`--addresses` lacks a node";
     OTHER_CLUSTER = "other_cluster", Status, "An address belongs to another cluster";
     NOT_CONNECTED = "not_connected", Status, "Two running nodes cannot reach each other";
     QUORUM_LOST = "quorum_lost", Status, "A group has too few complete replicas";
     NODE_BEHIND = "node_behind", Status, "A node has not caught up";
-    MAP_DIFFERS = "map_differs", Status, "Maps of regions differ";
+    MAP_DIFFERS = "map_differs", Everybody, "Maps of regions differ";
 }

@@ -24,6 +24,12 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
         self.metrics.status_extension = Some(status_extension);
     }
 
+    /// Sets the callback that answers a request for the status with the argument
+    /// [`ANNEX`](crate::metrics::ANNEX).
+    pub fn set_status_annex(&mut self, annex: crate::metrics::StatusAnnex) {
+        self.metrics.status_annex = Some(annex);
+    }
+
     /// Sets the address of core 0 of each node, in the order of the layout, for clients that know
     /// only one node.
     pub fn set_addresses(&mut self, addresses: Vec<SocketAddr>) {

@@ -249,7 +249,10 @@ pub(crate) fn answer<D: Device, T: Transport, M: StateMachine>(
     (now, wall): (Time, u64),
 ) {
     let body = match head.topic {
-        Topic::Status => status(shard, head.argument, now, wall),
+        Topic::Status => match &shard.metrics.status_annex {
+            Some(annex) if head.argument == crate::metrics::ANNEX => annex(),
+            _ => status(shard, head.argument, now, wall),
+        },
         Topic::Histograms => histograms(shard),
         Topic::Layout if shard.is_withheld() => layout(&shard.setup, &[]),
         Topic::Layout => named_layout(shard),

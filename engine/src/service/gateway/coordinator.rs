@@ -244,6 +244,13 @@ impl Coordinator {
         self.reaching(abroad)
     }
 
+    /// Returns the routing state if the map or the order of the deciders has changed. A request in flight
+    /// goes on with the new map, as it would if its client repeated it at another gateway.
+    pub(crate) fn take_new_map(&mut self) -> Option<&Abroad> {
+        let abroad = self.abroad.as_mut()?;
+        abroad.refresh().then_some(abroad)
+    }
+
     /// Writes a warning to the node's log. Lines of the same `kind` share one rate limit.
     pub(crate) fn say(&self, kind: &'static str, text: String) {
         self.counters.say(Severity::Warning, kind, 0, text);

@@ -76,8 +76,10 @@ impl EventLoop {
     ) -> std::io::Result<Self> {
         poll.registry()
             .register(&mut listener, LISTENER, Interest::READABLE)?;
-        let upstreams = Upstreams::with_channels(layout, 0, place, channels);
-        let upstreams = upstreams.reaching(abroad.as_ref());
+        let mut upstreams = Upstreams::with_channels(layout, 0, place, channels);
+        if let Some(abroad) = &abroad {
+            upstreams.reach(abroad);
+        }
         let coordinator = Coordinator::new(layout.clone(), place, Arc::clone(counters));
         Ok(Self {
             connections: ClientConnections::new(CLIENTS, Arc::clone(counters)),
@@ -130,6 +132,11 @@ impl EventLoop {
             }
             let now = SystemClock.now();
             self.coordinator.wall_is(SystemClock.wall());
+            if let Some(abroad) = self.coordinator.take_new_map() {
+                for upstream in self.upstreams.reach(abroad) {
+                    self.lose(upstream, now);
+                }
+            }
             if !events.is_empty() {
                 self.busy_poll.stirred(now);
             }

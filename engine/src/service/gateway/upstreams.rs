@@ -170,27 +170,28 @@ impl Upstreams {
         }
     }
 
-    /// Adds connections to other regions, after those to the nodes.
-    #[must_use]
-    pub(crate) fn reaching(mut self, abroad: Option<&Abroad>) -> Self {
-        let Some(abroad) = abroad else {
-            return self;
-        };
-        let nodes = self.upstreams.last().map_or(0, |last| last.place + 1);
-        let hosts = abroad
-            .ways()
-            .iter()
-            .map(|way| HostName::new(way.place.clone()));
-        self.hosts = (self.upstreams.len()..).zip(hosts).collect();
-        let ways = (nodes..).zip(abroad.ways());
-        // The address is set at every dial.
-        let unknown = SocketAddr::from(([0; 4], 0));
-        self.upstreams.extend(ways.map(|(place, way)| Upstream {
-            region: Some((way.cluster, Holder::Region(way.region))),
-            ..Upstream::new(place, 0, NodeId(0), unknown)
-        }));
+    /// Adds an upstream for each new peering port. Returns the open upstreams to ports that have left
+    /// the map, which the caller must [lose](Self::lose).
+    pub(crate) fn reach(&mut self, abroad: &Abroad) -> Vec<usize> {
         self.abroad = abroad.reception();
-        self
+        let mut left = Vec::new();
+        for (place, way, is_in_map) in abroad.ways() {
+            match self.upstreams.iter().position(|known| known.place == place) {
+                Some(at) if !is_in_map && self.upstreams[at].connection.is_some() => left.push(at),
+                Some(_) => {}
+                None => {
+                    self.hosts
+                        .insert(self.upstreams.len(), HostName::new(way.place.clone()));
+                    // The address is set at every dial.
+                    let unknown = SocketAddr::from(([0; 4], 0));
+                    self.upstreams.push(Upstream {
+                        region: Some((way.cluster, Holder::Region(way.region))),
+                        ..Upstream::new(place, 0, NodeId(0), unknown)
+                    });
+                }
+            }
+        }
+        left
     }
 
     /// Returns the remote region and the TLS fault if this upstream's last connection failed

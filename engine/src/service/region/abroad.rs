@@ -1,6 +1,7 @@
 //! A gateway's view of the remote regions: their ledgers, their peering ports, and the decision
 //! clusters.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use net::tls::name::Label;
@@ -19,7 +20,7 @@ use crate::service::region::{Region, host_name, name_of};
 const PROBE_EVERY_NS: u64 = 5_000_000_000;
 
 /// A peering port of another region.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Way {
     /// The region's cluster.
     pub(crate) cluster: u64,
@@ -33,14 +34,17 @@ pub(crate) struct Way {
 #[derive(Clone, Debug)]
 pub(crate) struct Abroad {
     map: Arc<Regions>,
-    /// How connections to other regions are secured; `None` if the caller makes the connections.
-    reception: Option<Reception>,
+    /// The source of certificates and of new maps; `None` if the caller makes the connections.
+    region: Option<Region>,
     /// The position of the local region in the map.
     own: usize,
     home: u32,
     /// The number of nodes in the local cluster. The indexes of remote peering ports follow theirs.
     nodes: usize,
+    /// The ports of this map and of all earlier ones, because an index must keep its meaning.
     ways: Vec<Way>,
+    /// The indexes in `ways` of each remote cluster's present ports, in the order of the map.
+    ports: BTreeMap<u32, Vec<usize>>,
     /// The decision clusters. An unresponsive one carries the time of its last failure or probe.
     deciders: Vec<(u64, Option<Time>)>,
 }
@@ -49,42 +53,100 @@ impl Abroad {
     pub(crate) fn new(region: &Region, layout: &Layout) -> Result<Self, EngineError> {
         let own = region.place_of(layout)?;
         Ok(Self {
-            reception: Some(region.reception()),
+            region: Some(region.clone()),
             ..Self::of_map(Arc::clone(region.map()), own, layout)
         })
     }
 
     /// Creates the routing state for the region at position `own` in the map.
     pub(crate) fn of_map(map: Arc<Regions>, own: usize, layout: &Layout) -> Self {
-        let others = map
-            .all
-            .iter()
-            .filter(|other| other.cluster != layout.cluster);
-        let ways = others.flat_map(|other| {
-            other.peering.iter().map(|peering| Way {
-                cluster: other.cluster,
-                region: Label::new(&other.name).expect("the map was checked"),
-                place: host_name::place(peering),
-            })
-        });
-        let deciders = map.all.iter().filter(|other| other.decides);
-        Self {
+        let mut abroad = Self {
             own,
             home: layout.cluster as u32,
             nodes: layout.nodes.len(),
-            ways: ways.collect(),
-            deciders: deciders.map(|other| (other.cluster, None)).collect(),
+            ways: Vec::new(),
+            ports: BTreeMap::new(),
+            deciders: Vec::new(),
             map,
-            reception: None,
-        }
+            region: None,
+        };
+        abroad.follow_map(None);
+        abroad
     }
 
-    pub(crate) fn ways(&self) -> &[Way] {
-        &self.ways
+    /// Takes the map and the order of deciders that are in force. Returns whether either has changed.
+    pub(crate) fn refresh(&mut self) -> bool {
+        let Some(region) = self
+            .region
+            .as_mut()
+            .and_then(|it| it.refresh().then_some(it))
+        else {
+            return false;
+        };
+        let order = region.findings().deciders.clone();
+        self.map = Arc::clone(region.map());
+        let own = self
+            .map
+            .all
+            .iter()
+            .position(|one| one.cluster as u32 == self.home);
+        self.own = own.expect("a map without the own cluster is refused");
+        self.follow_map(order);
+        true
+    }
+
+    /// Adds the map's new ports, and takes its deciders in this order or in the map's own.
+    fn follow_map(&mut self, order: Option<Vec<u64>>) {
+        self.ports.clear();
+        for other in self
+            .map
+            .all
+            .iter()
+            .filter(|other| other.cluster as u32 != self.home)
+        {
+            for peering in &other.peering {
+                let way = Way {
+                    cluster: other.cluster,
+                    region: Label::new(&other.name).expect("the map was checked"),
+                    place: host_name::place(peering),
+                };
+                let index = self
+                    .ways
+                    .iter()
+                    .position(|known| *known == way)
+                    .unwrap_or_else(|| {
+                        self.ways.push(way);
+                        self.ways.len() - 1
+                    });
+                self.ports
+                    .entry(other.cluster as u32)
+                    .or_default()
+                    .push(index);
+            }
+        }
+        let deciders = self.map.deciders_of(&self.map.all[self.own]);
+        let mut deciders = Vec::from_iter(deciders.iter().map(|one| one.cluster));
+        let order = order.unwrap_or_default();
+        deciders.sort_by_key(|one| order.iter().position(|it| it == one).unwrap_or(usize::MAX));
+        let silent = |cluster| self.deciders.iter().find(|known| known.0 == cluster)?.1;
+        self.deciders = deciders.into_iter().map(|one| (one, silent(one))).collect();
+    }
+
+    /// Returns the node index and the description of every port that any map has had, each with
+    /// whether the present map has it.
+    pub(crate) fn ways(&self) -> impl Iterator<Item = (usize, &Way, bool)> {
+        self.ways.iter().enumerate().map(|(index, way)| {
+            let ports = self.ports.get(&(way.cluster as u32));
+            (
+                self.nodes + index,
+                way,
+                ports.is_some_and(|all| all.contains(&index)),
+            )
+        })
     }
 
     pub(crate) fn reception(&self) -> Option<Reception> {
-        self.reception.clone()
+        self.region.as_ref().map(Region::reception)
     }
 
     /// Returns `Some(true)` if the own region keeps this ledger, and `None` if no region of the map
@@ -123,8 +185,8 @@ impl Abroad {
         }
     }
 
-    /// Returns the addresses of the groups that may record commit decisions, in the order of the
-    /// map, with unresponsive ones last.
+    /// Returns the addresses of the groups that may record commit decisions, best first and
+    /// unresponsive ones last.
     pub(crate) fn deciders(&self) -> Vec<u64> {
         let mut deciders = self.deciders.clone();
         deciders.sort_by_key(|(_, silent)| silent.is_some());
@@ -176,14 +238,8 @@ impl Abroad {
     /// Returns the node index of a peering port in the group's region. Successive attempts rotate
     /// through the region's ports.
     pub(crate) fn place_of(&self, group: u64, tries: u32) -> Option<usize> {
-        let cluster = address::cluster(group);
-        let of_region = |way: &Way| way.cluster as u32 == cluster;
-        let first = self.ways.iter().position(of_region)?;
-        let count = self.ways[first..]
-            .iter()
-            .take_while(|way| of_region(way))
-            .count();
-        Some(self.nodes + first + tries as usize % count)
+        let ports = self.ports.get(&address::cluster(group))?;
+        Some(self.nodes + ports[tries as usize % ports.len()])
     }
 
     /// Returns how long a chain waits for an unresponsive region. This is half the map's timeout,

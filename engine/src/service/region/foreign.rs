@@ -3,6 +3,7 @@
 //! - A region that does not answer is skipped for a while, so that it does not delay the others.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,7 +14,8 @@ use net::frame::Kind;
 use net::request::{ReplyHead, RequestHead, Status};
 use net::tls::name::{Holder, Label};
 use raft::ids::Time;
-use transaction::regions::Regions;
+use transaction::regions::peering::Peering;
+use transaction::regions::{self, Regions};
 use transaction::{Ask, address};
 use zerocopy::IntoBytes;
 
@@ -44,6 +46,16 @@ impl Foreign {
         }
     }
 
+    /// Takes the map that is in force, and closes the connections to the regions that have changed.
+    pub(crate) fn refresh(&mut self) {
+        let before = Arc::clone(self.region.map());
+        if self.region.refresh() {
+            let map = self.region.map();
+            (self.connections)
+                .retain(|cluster, _| map.of_cluster(*cluster) == before.of_cluster(*cluster));
+        }
+    }
+
     pub(crate) fn map(&self) -> &Regions {
         self.region.map()
     }
@@ -70,21 +82,8 @@ impl Foreign {
         let answer = answer.or_else(|| {
             let map = self.region.map().clone();
             let region = map.of_cluster(cluster)?;
-            let expected = Label::new(&region.name).map(Holder::Region);
-            let places = region.peering.iter().map(host_name::place);
-            let mut addresses = places.flat_map(|place| place.resolve().unwrap_or_default());
-            addresses.find_map(|address| {
-                let options = ClientOptions {
-                    timeout: PATIENCE,
-                    clock: || SystemClock.now().0,
-                    ..ClientOptions::new(region.cluster)
-                };
-                let credentials = self.region.reception().credentials;
-                let connection =
-                    ClientConnection::connect_secured(address, options, &credentials).ok()?;
-                // Check that the certificate names the expected region, so that one region cannot
-                // pose as another.
-                let connection = Some(connection).filter(|other| other.holder() == expected)?;
+            region.peering.iter().find_map(|port| {
+                let connection = connect(&self.region, region, port).ok()?;
                 self.ask_over(connection, ask)
             })
         });
@@ -111,7 +110,35 @@ impl Foreign {
     }
 }
 
-fn exchange(
+/// Connects to a peering port of a region, or says why that fails.
+pub(super) fn connect(
+    own: &Region,
+    region: &regions::Region,
+    port: &Peering,
+) -> Result<ClientConnection, String> {
+    let (credentials, mut cause) = (own.reception().credentials, String::new());
+    for address in host_name::place(port)
+        .resolve()
+        .map_err(|error| error.to_string())?
+    {
+        let options = ClientOptions {
+            timeout: PATIENCE,
+            clock: || SystemClock.now().0,
+            ..ClientOptions::new(region.cluster)
+        };
+        match ClientConnection::connect_secured(address, options, &credentials) {
+            // The certificate must name the expected region, so that no region can pose as another.
+            Ok(open) if open.holder() == Label::new(&region.name).map(Holder::Region) => {
+                return Ok(open);
+            }
+            Ok(_) => "its certificate names another region".clone_into(&mut cause),
+            Err(error) => cause = error.to_string(),
+        }
+    }
+    Err(cause)
+}
+
+pub(super) fn exchange(
     connection: &mut ClientConnection,
     head: &RequestHead,
     body: &[u8],

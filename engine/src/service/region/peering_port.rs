@@ -9,6 +9,7 @@
 //!   one group are sent together.
 //! - [`transaction::border`] decides which requests are allowed; nothing else of the node can be
 //!   reached here.
+//! - A `resolve` without transactions asks for the region's [report](super::bank).
 //! - Waiting requests, their rate and open reservations are limited for each region: one that has
 //!   too many gets "busy", and others are not affected.
 
@@ -21,7 +22,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, sync_channel};
+use std::sync::mpsc::{Receiver, channel};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -38,21 +39,21 @@ use net::transport::tcp::TcpTransport;
 use net::transport::{ConnectionId, Event, Frame, Outgoing, Transport};
 use raft::ids::{NodeId, Time};
 use transaction::border::{Border, Reason, Verdict, operation_for, passed};
-use transaction::regions::Regions;
+use transaction::regions;
 
 use crate::config::Layout;
 use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
 use crate::network::tls::Tls;
 use crate::runtime::driver::listen;
-use crate::service::region::Region;
 use crate::service::region::peering_port::queue::Queue;
 use crate::service::region::peering_port::rates::Rates;
 use crate::service::region::peering_port::shares::Shares;
 use crate::service::region::peering_port::worker::{Done, Question, Worker};
+use crate::service::region::{Region, name_of};
 
 /// The maximum number of connections, which allows a few for each node of each region.
-const CONNECTIONS_MAX: usize = 1024;
+const CONNECTIONS_MAX: usize = 4096;
 /// The maximum number of unanswered requests per remote region.
 const WAITING_PER_REGION: usize = 256;
 /// The number of worker threads that forward requests to the groups.
@@ -91,7 +92,6 @@ impl PeeringPort {
         node: NodeId,
         tls: Option<Tls>,
     ) -> Result<Self, EngineError> {
-        let own = region.place_of(layout)?;
         let address = region.address_of(layout, node)?;
         let failed = |source| EngineError::Listen {
             core: 0,
@@ -113,15 +113,15 @@ impl PeeringPort {
             thread: None,
             address,
         };
-        let (answers, answered) = sync_channel(region.map().all.len() * WAITING_PER_REGION);
-        let founds = Some(region.map()).filter(|map| map.all[own].decides);
-        let shares = Arc::new(Shares::new(region.map().all.len(), layout.nodes.len()));
+        // The limit on waiting requests bounds this channel too.
+        let (answers, answered) = channel();
+        let shares = Arc::new(Shares::new(layout.nodes.len()));
         for place in 0..WORKERS {
             let (queue, waker) = (Arc::clone(&queue), Arc::clone(&open.waker));
             let worker = Worker::new(
                 layout,
                 tls.clone(),
-                founds.cloned(),
+                region.clone(),
                 Arc::clone(&shares),
                 (answers.clone(), waker),
             );
@@ -130,9 +130,8 @@ impl PeeringPort {
         }
         let port = Port {
             transport,
-            map: Arc::clone(region.map()),
-            own,
-            origin: region.origin(own),
+            region: region.clone(),
+            cluster: layout.cluster,
             groups: layout.groups,
             queue,
             answered,
@@ -188,16 +187,13 @@ fn network(layout: &Layout, node: NodeId, listen: SocketAddr) -> TransportConfig
 /// The state of the port's thread.
 struct Port {
     transport: TcpTransport,
-    map: Arc<Regions>,
-    /// The position of the local region in the map.
-    own: usize,
-    /// The file name and line of the local region's entry, for log lines.
-    origin: String,
+    region: Region,
+    cluster: u64,
     groups: u64,
     queue: Arc<Queue<Question>>,
     answered: Receiver<Done>,
-    /// The number of unanswered requests of each remote region, by its position in the map.
-    waiting: BTreeMap<usize, usize>,
+    /// The number of unanswered requests of each remote region, by its cluster.
+    waiting: BTreeMap<u64, usize>,
     rates: Rates,
     told_at: Option<Time>,
 }
@@ -210,6 +206,7 @@ impl Port {
                 log::error!("the peering port cannot wait for other regions: {error}");
                 return;
             }
+            self.region.refresh();
             self.transport.poll(&mut events);
             for event in events.drain(..) {
                 if let Event::Received(connection, frame) = event {
@@ -221,9 +218,9 @@ impl Port {
                     *waiting = waiting.saturating_sub(1);
                 }
                 if done.is_beyond_share {
-                    let region = &self.map.all[done.from].name;
+                    let region = name_of(self.region.map(), done.from as u32);
                     self.tell(&format!(
-                        "region {region} has to wait: its open payments fill its share of group {}; `quorate limits --pendings-max` raises all shares", done.head.group
+                        "{region} has to wait: its open payments fill its share of group {}; `quorate limits --pendings-max` raises all shares", done.head.group
                     ));
                 }
                 self.answer(done.connection, &done.head, done.status, done.body);
@@ -240,11 +237,9 @@ impl Port {
     }
 
     fn received(&mut self, connection: ConnectionId, frame: &Frame) {
+        let map = Arc::clone(self.region.map());
         let region = match self.transport.holder(connection) {
-            Some(Holder::Region(name)) => {
-                let mut all = self.map.all.iter();
-                all.position(|region| region.name == name.as_str())
-            }
+            Some(Holder::Region(name)) => map.named(name.as_str()),
             _ => None,
         };
         let head = RequestHead::decode(&frame.head).ok();
@@ -255,7 +250,10 @@ impl Port {
             }
             return self.transport.close(connection);
         };
-        if let Err(status) = self.take(connection, from, &head, &frame.bulk) {
+        if head.operation == operation::RESOLVE && frame.bulk.is_empty() {
+            let report = self.region.findings().report.clone();
+            self.answer(connection, &head, Status::Ok, report);
+        } else if let Err(status) = self.take(connection, from, &head, &frame.bulk) {
             self.answer(connection, &head, status, Bytes::new());
         }
     }
@@ -264,26 +262,26 @@ impl Port {
     fn take(
         &mut self,
         connection: ConnectionId,
-        from: usize,
+        from: &regions::Region,
         head: &RequestHead,
         body: &[u8],
     ) -> Result<(), Status> {
         if head.group >= self.groups {
-            let (region, group) = (&self.map.all[from].name, head.group);
+            let (region, group) = (&from.name, head.group);
             self.tell(&format!(
                 "region {region} asks for group {group}, which does not exist: the maps differ"
             ));
             return Err(Status::UnknownGroup);
         }
         let (map, key, now) = (
-            Arc::clone(&self.map),
-            (from, operation_for(head.operation, body)),
+            Arc::clone(self.region.map()),
+            (from.cluster, operation_for(head.operation, body)),
             SystemClock.now(),
         );
         if let Some(rate) = map.rate
             && !self.rates.admits(key, body.len(), rate, now)
         {
-            let region = &map.all[from].name;
+            let region = &from.name;
             self.tell(&format!(
                 "region {region} has to wait: it exceeds rate = {rate}"
             ));
@@ -291,25 +289,32 @@ impl Port {
         }
         let border = Border {
             regions: &map,
-            own: &map.all[self.own],
+            own: &map.all[self.own()],
         };
-        let verdicts = border.judge(&map.all[from], head.group, head.operation, body);
+        let verdicts = border.judge(from, head.group, head.operation, body);
         let verdicts = verdicts.ok_or(Status::Malformed)?;
         let refused = verdicts.iter().find_map(|verdict| match verdict {
             Verdict::Refused(_, reason) => Some(*reason),
             Verdict::Passes(_) => None,
         });
         if let Some(reason) = refused {
-            self.refuses(&map.all[from].name, reason);
+            self.refuses(&from.name, reason);
         }
-        let waiting = self.waiting.entry(from).or_default();
+        let waiting = self.waiting.entry(from.cluster).or_default();
         if *waiting >= WAITING_PER_REGION {
             return Err(Status::Busy);
         }
+        if head.operation == operation::RESERVE {
+            *self
+                .region
+                .findings()
+                .received
+                .entry(from.cluster)
+                .or_default() += verdicts.len() as u64;
+        }
         let question = Question {
             connection,
-            from,
-            cluster: map.all[from].cluster,
+            cluster: from.cluster,
             head: *head,
             passed: passed(&verdicts),
             decides: border.own.decides,
@@ -324,6 +329,13 @@ impl Port {
         Ok(())
     }
 
+    /// Returns the position of the local region in the map.
+    fn own(&self) -> usize {
+        let mut all = self.region.map().all.iter();
+        let own = all.position(|region| region.cluster == self.cluster);
+        own.expect("a map without the own cluster is refused")
+    }
+
     fn refuses(&mut self, region: &str, reason: Reason) {
         self.tell(&format!(
             "a payment from region {region} is refused: {reason}"
@@ -335,7 +347,8 @@ impl Port {
         let now = SystemClock.now();
         if self.told_at.is_none_or(|at| now.since(at) > TOLD_EVERY_NS) {
             self.told_at = Some(now);
-            log::warn!("peering port of the region at {}: {text}", self.origin);
+            let origin = self.region.origin(self.own());
+            log::warn!("peering port of the region at {origin}: {text}");
         }
     }
 

@@ -21,12 +21,54 @@ use zerocopy::{FromBytes, IntoBytes};
 use crate::client::Client;
 use crate::config::Layout;
 use crate::service::region::foreign::Foreign;
-use crate::service::region::{Region, name_of};
+use crate::service::region::{Region, Source, name_of};
 use crate::service::resolver::unfinished;
 use crate::telemetry::trouble::Trouble;
 
 /// A reservation is stuck when its age exceeds this multiple of the map's `patience` timeout.
 const STUCK_AFTER_PATIENCES: u64 = 3;
+
+/// The most open payments that are listed for one group.
+const LISTED_MAX: u32 = 8_000;
+
+/// Returns the deciding cluster and the age of each payment between regions that has been open in this
+/// node's replicas for at least `age_ns`.
+fn open_payments(
+    client: &mut Client,
+    (node, layout): (NodeId, &Layout),
+    age_ns: u64,
+) -> Vec<(u32, u64)> {
+    let mut all = Vec::new();
+    for (group, time) in unfinished(client, node, layout) {
+        let filter = OpenFilter {
+            before: time.saturating_add(1).saturating_sub(age_ns).into(),
+            limit: LISTED_MAX.into(),
+            ..OpenFilter::default()
+        };
+        let body = filter.as_bytes().to_vec();
+        let reply = client.read_local(node, group, operation::GET_OPEN_TRANSACTIONS, body);
+        let reply = reply.unwrap_or_default();
+        let open = <[OpenTransaction]>::ref_from_bytes(&reply).unwrap_or_default();
+        all.extend(open.iter().map(|one| {
+            (
+                address::cluster(one.first_group.get()),
+                time.saturating_sub(one.since.get()),
+            )
+        }));
+    }
+    // The decider's address includes a cluster only if the chain spans regions.
+    all.retain(|(decider, _)| *decider != 0);
+    all
+}
+
+/// Publishes the number of open payments, the age of the oldest, and the clusters that they wait for.
+pub(crate) fn count_open_payments(region: &Region, client: &mut Client, own: (NodeId, &Layout)) {
+    let open = open_payments(client, own, 0);
+    let mut shared = region.findings();
+    shared.own.open_payments = open.len() as u64;
+    shared.own.oldest_open_ns = open.iter().map(|(_, age)| *age).max().unwrap_or(0);
+    shared.awaited = open.iter().map(|(decider, _)| *decider).collect();
+}
 
 /// The checker of cross-region payments. Each node of a region has one.
 pub(crate) struct Watch {
@@ -59,16 +101,15 @@ impl Watch {
     /// Checks all groups once, and publishes the troubles. A request that fails is repeated in the
     /// next round.
     pub(crate) fn round(&mut self) {
+        self.region.refresh();
+        self.foreign.refresh();
         for group in 0..self.layout.groups {
             self.check_partners(group);
         }
         let went_back: BTreeSet<u32> = self.went_back.values().flatten().copied().collect();
         let mut troubles: Vec<Trouble> = went_back.iter().map(|one| self.went_back(*one)).collect();
         troubles.extend(self.stuck_deciders().iter().map(|one| self.stuck(*one)));
-        let before = std::mem::replace(&mut *self.region.findings(), troubles.clone());
-        for trouble in troubles.iter().filter(|trouble| !before.contains(trouble)) {
-            log::warn!("{}; {}", trouble.text, trouble.what_to_do);
-        }
+        self.region.report(Source::Watch, &troubles);
     }
 
     fn check_partners(&mut self, group: u64) {
@@ -97,23 +138,10 @@ impl Watch {
             .map()
             .patience_ns
             .saturating_mul(STUCK_AFTER_PATIENCES);
-        let mut deciders = BTreeSet::new();
-        for (group, time) in unfinished(&mut self.client, self.node, &self.layout) {
-            let filter = OpenFilter {
-                before: time.saturating_sub(age_ns).into(),
-                limit: 1_000.into(),
-                ..OpenFilter::default()
-            };
-            let reply = self.read(group, operation::GET_OPEN_TRANSACTIONS, filter.as_bytes());
-            let reply = reply.unwrap_or_default();
-            let open = <[OpenTransaction]>::ref_from_bytes(&reply).unwrap_or_default();
-            deciders.extend(
-                open.iter()
-                    .map(|one| address::cluster(one.first_group.get())),
-            );
-        }
+        let stuck = open_payments(&mut self.client, (self.node, &self.layout), age_ns);
+        let mut deciders = BTreeSet::from_iter(stuck.into_iter().map(|(decider, _)| decider));
         // A group of this cluster that cannot decide has no leader, which is a trouble of its own.
-        deciders.retain(|cluster| ![0, self.layout.cluster as u32].contains(cluster));
+        deciders.remove(&(self.layout.cluster as u32));
         deciders
     }
 

@@ -1,9 +1,9 @@
 //! The errors in a region map, each with the offending value and a suggested fix.
 
-/// The keys of the whole map, and those of one region.
-pub(super) const KEYS: &str = "patience, rate, lost, region";
-pub(super) const KEYS_OF_REGION: &str =
-    "name, cluster, groups, ledgers, peering, accounts_of, decides, succeeds, settlement, suspense";
+/// The keys of the whole map, those of one region, and those of one site.
+pub(super) const KEYS: &str = "patience, rate, lost, region, site";
+pub(super) const KEYS_OF_REGION: &str = "name, cluster, groups, ledgers, peering, accounts_of, decides, succeeds, settlement, suspense, sites, deciders";
+pub(super) const KEYS_OF_SITE: &str = "name, country, continent, coordinates";
 
 /// The first error in a map.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -31,7 +31,7 @@ pub enum Fault {
     #[error("{0}")]
     Syntax(String),
     /// The file has a key that is not allowed at this position.
-    #[error("{}", not_allowed(key))]
+    #[error("{}", not_allowed(key, known))]
     UnknownKey {
         /// The unknown key.
         key: String,
@@ -115,8 +115,10 @@ pub(super) fn is_among(keys: &str, key: &str) -> bool {
 
 /// Says why a key is not allowed. A known key is in the wrong place: TOML gives every key to the
 /// last section above it, however many empty lines lie between them.
-fn not_allowed(key: &str) -> String {
-    if is_among(KEYS, key) {
+fn not_allowed(key: &str, known: &str) -> String {
+    if known == KEYS_OF_SITE {
+        format!("a [[site]] has no key `{}`", key.escape_debug())
+    } else if is_among(KEYS, key) {
         format!("`{key}` applies to the whole map, but here it belongs to the [[region]] above it")
     } else if is_among(KEYS_OF_REGION, key) {
         format!("`{key}` applies to one region, but no [[region]] comes before it")

@@ -8,6 +8,7 @@ use toml::de::{DeTable, DeValue};
 
 use crate::regions::fault::{Fault, KEYS, KEYS_OF_REGION, MapError, is_among};
 use crate::regions::peering::Peering;
+use crate::regions::sites::{DECIDERS, SITES};
 use crate::regions::{MAP_BYTES_MAX, PATIENCE_NS_DEFAULT, REGIONS_MAX, Regions};
 use crate::syntax;
 
@@ -15,6 +16,7 @@ use crate::syntax;
 /// a region may need an account for each currency.
 const ENTRIES_MAX: usize = 128;
 const ACCOUNTS_MAX: usize = 1024;
+const SITES_MAX: usize = 1024;
 /// Maximum number of groups of a cluster.
 const GROUPS_MAX: u64 = 1 << 20;
 const NAME_BYTES_MAX: usize = 40;
@@ -27,9 +29,9 @@ pub(super) const SUCCEEDS: &str =
 pub(super) const SETTLEMENT: &str =
     "{ us = [\"1001\"] }, the accounts that record debts with each other region of the map";
 
-type Value<'i> = Spanned<DeValue<'i>>;
+pub(super) type Value<'i> = Spanned<DeValue<'i>>;
 /// The entries of a list, each with its byte offset in the text.
-type Placed<T> = Vec<(T, usize)>;
+pub(super) type Placed<T> = Vec<(T, usize)>;
 
 /// The text of a map, from which errors get their line numbers and quotations.
 pub(super) struct Source<'a> {
@@ -50,6 +52,8 @@ pub(super) struct Draft {
     pub(super) succeeds: Placed<u64>,
     pub(super) settlement: BTreeMap<String, (Vec<u128>, usize)>,
     pub(super) suspense: Vec<u128>,
+    pub(super) sites: Placed<String>,
+    pub(super) deciders: Option<Placed<String>>,
 }
 
 pub(super) fn regions(bytes: &[u8]) -> Result<Regions, MapError> {
@@ -71,7 +75,7 @@ pub(super) fn regions(bytes: &[u8]) -> Result<Regions, MapError> {
         MapError { line, fault }
     })?;
     let mut patience_ns = PATIENCE_NS_DEFAULT;
-    let (mut rate, mut lost, mut drafts) = (None, Vec::new(), Vec::new());
+    let (mut rate, mut lost, mut drafts, mut sites) = (None, Vec::new(), Vec::new(), Vec::new());
     for (key, value) in table.get_ref() {
         match key.get_ref().as_ref() {
             "patience" => patience_ns = source.patience(value)?,
@@ -91,6 +95,11 @@ pub(super) fn regions(bytes: &[u8]) -> Result<Regions, MapError> {
                     drafts.push(source.region(item)?);
                 }
             }
+            "site" => {
+                for item in source.list(value, "site", "[[site]], in double brackets")? {
+                    source.add_site(item, &mut sites)?;
+                }
+            }
             _ => return Err(source.unknown(key.get_ref(), key.span(), KEYS)),
         }
     }
@@ -98,7 +107,7 @@ pub(super) fn regions(bytes: &[u8]) -> Result<Regions, MapError> {
         return Err(fail(1, Fault::Empty));
     }
     let mut map = source.finish(patience_ns, &drafts)?;
-    map.rate = rate;
+    (map.rate, map.sites) = (rate, sites);
     for (cluster, at) in lost {
         if let Some(region) = map.of_cluster(cluster as u32) {
             let region = region.name.clone();
@@ -106,6 +115,7 @@ pub(super) fn regions(bytes: &[u8]) -> Result<Regions, MapError> {
         }
         map.lost.push(cluster);
     }
+    source.add_placements(&mut map, &drafts)?;
     source.add_recovery(&mut map, drafts)?;
     Ok(map)
 }
@@ -128,13 +138,18 @@ impl Source<'_> {
         MapError { line, fault }
     }
 
-    fn unknown(&self, key: &str, span: Range<usize>, known: &'static str) -> MapError {
+    pub(super) fn unknown(&self, key: &str, span: Range<usize>, known: &'static str) -> MapError {
         let key = key.to_owned();
         self.fail(span.start, Fault::UnknownKey { key, known })
     }
 
     /// Builds the error for an invalid value, and quotes the value as it appears in the file.
-    fn wrong(&self, value: &Value<'_>, key: &'static str, expected: &'static str) -> MapError {
+    pub(super) fn wrong(
+        &self,
+        value: &Value<'_>,
+        key: &'static str,
+        expected: &'static str,
+    ) -> MapError {
         let written = self.text.get(value.span()).unwrap_or_default();
         let line = self.text.lines().nth(self.line(value.span()) - 1);
         if syntax::invisible_character(written).is_some()
@@ -161,7 +176,7 @@ impl Source<'_> {
         self.fail(value.span().start, fault)
     }
 
-    fn list<'v, 'i>(
+    pub(super) fn list<'v, 'i>(
         &self,
         value: &'v Value<'i>,
         key: &'static str,
@@ -174,6 +189,7 @@ impl Source<'_> {
         let most = match key {
             "accounts_of" | "settlement" | "suspense" => ACCOUNTS_MAX,
             "region" => REGIONS_MAX,
+            "site" => SITES_MAX,
             _ => ENTRIES_MAX,
         };
         too_many(key, items.len(), most).map_err(fail)?;
@@ -252,6 +268,8 @@ impl Source<'_> {
                     let expected = "[\"9\"], the id of one account for each ledger";
                     draft.suspense = self.ids(value, "suspense", expected)?;
                 }
+                "sites" => draft.sites = self.labels(value, "sites", SITES)?,
+                "deciders" => draft.deciders = Some(self.labels(value, "deciders", DECIDERS)?),
                 "succeeds" => draft.succeeds = self.succeeds(value)?,
                 "decides" => match value.get_ref() {
                     DeValue::Boolean(decides) => draft.decides = *decides,

@@ -118,6 +118,14 @@ pub(super) fn find(
     let of_backup = super::backup(answers).and_then(|backup| backup.trouble);
     found.extend(of_backup.map(|trouble| Finding::new(None, trouble)));
     found.extend(of_maps(answers));
+    // All nodes report the same about other regions, so the first report of each kind is enough.
+    for trouble in pages().flat_map(beside) {
+        if kinds::concerns_other_regions(&trouble.what)
+            && found.iter().all(|one| one.trouble.what != trouble.what)
+        {
+            found.push(Finding::new(None, trouble));
+        }
+    }
     for (_, answer) in answers {
         let Ok(pages) = answer else { continue };
         found.extend(of_connections(answers, pages));
@@ -136,7 +144,7 @@ fn of_maps(answers: &[Answered]) -> Option<Finding> {
         .filter_map(|(_, answer)| answer.as_ref().ok()?.first());
     let nodes = pages.map(|page| (page.node, page.beside.as_ref().unwrap_or_default()));
     let (node, text) = super::maps::difference(nodes)?;
-    let fix = "copy the same file to all nodes, and restart those that had a different one: quorate start --map";
+    let fix = "copy the same file to all nodes, which take it within seconds; `map_not_taken` says why one does not";
     let trouble = Trouble::warning(kinds::MAP_DIFFERS, text, fix);
     Some(Finding::new(Some(node), trouble))
 }
@@ -229,7 +237,7 @@ fn of_node(pages: &[Page]) -> Vec<Finding> {
         for told in page.troubles.iter().chain(beside) {
             let is_known =
                 |one: &Finding| one.trouble.group == told.group && one.trouble.what == told.what;
-            if found.iter().any(is_known) {
+            if found.iter().any(is_known) || kinds::concerns_other_regions(&told.what) {
                 continue;
             }
             let count = counts.entry(&told.what).or_default();

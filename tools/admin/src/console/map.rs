@@ -26,7 +26,9 @@ struct Marker<'a> {
 }
 
 /// An equirectangular projection that is true to scale at the middle latitude.
-struct Projection {
+pub(super) struct Projection {
+    /// The width and the height of the picture.
+    frame: (f64, f64),
     /// The latitude and longitude of the centre of the picture.
     middle: (f64, f64),
     /// The pixels per degree of latitude and per degree of longitude.
@@ -34,7 +36,7 @@ struct Projection {
 }
 
 impl Projection {
-    fn around(places: &[(f64, f64)]) -> Self {
+    pub(super) fn around(places: &[(f64, f64)], frame: (f64, f64)) -> Self {
         let range = |part: fn(&(f64, f64)) -> f64| {
             let (low, high) = places
                 .iter()
@@ -49,21 +51,22 @@ impl Projection {
         let ((latitude, height), (longitude, width)) =
             (range(|place| place.0), range(|place| place.1));
         let narrowing = latitude.to_radians().cos().max(0.3);
-        let scale = ((HEIGHT - 110.0) / height).min((WIDTH - 170.0) / (width * narrowing));
+        let scale = ((frame.1 - 110.0) / height).min((frame.0 - 170.0) / (width * narrowing));
         Self {
+            frame,
             middle: (latitude, longitude),
             scale: (scale, scale * narrowing),
         }
     }
 
-    fn point(&self, (latitude, longitude): (f64, f64)) -> (f64, f64) {
+    pub(super) fn point(&self, (latitude, longitude): (f64, f64)) -> (f64, f64) {
         (
-            WIDTH / 2.0 + (longitude - self.middle.1) * self.scale.1,
-            HEIGHT / 2.0 - (latitude - self.middle.0) * self.scale.0,
+            self.frame.0 / 2.0 + (longitude - self.middle.1) * self.scale.1,
+            self.frame.1 / 2.0 - (latitude - self.middle.0) * self.scale.0,
         )
     }
 
-    fn land(&self) -> Markup {
+    pub(super) fn land(&self) -> Markup {
         let (x, y) = self.point((0.0, 0.0));
         let transform = format!(
             "translate({x:.1} {y:.1}) scale({:.4} {:.4})",
@@ -98,7 +101,10 @@ pub(super) fn render(view: &View<'_>) -> Markup {
             .iter()
             .filter_map(|node| Some((node, node.last?.coordinates?)))
     };
-    let projection = Projection::around(&located().map(|(_, place)| place).collect::<Vec<_>>());
+    let projection = Projection::around(
+        &located().map(|(_, place)| place).collect::<Vec<_>>(),
+        (WIDTH, HEIGHT),
+    );
     let mut all = markers(located().map(|(node, place)| (node, projection.point(place))));
     let (is_map, missing) = (all.len() > 1, view.nodes.len() - located().count());
     if !is_map {

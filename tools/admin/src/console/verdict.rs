@@ -93,6 +93,11 @@ fn meaning(view: &View<'_>, verdict: Verdict) -> String {
         ),
         Verdict::Healthy if nodes == 1 => spare,
         Verdict::Healthy => format!("All {nodes} nodes answer. {spare}"),
+        Verdict::Degraded
+            if view.watch.own_verdict() == Verdict::Healthy && is_bank_failing(view) =>
+        {
+            "This region works, but not all payments to other regions do.".to_owned()
+        }
         Verdict::Degraded if nodes == 1 || view.watch.failures_tolerated() > Some(0) => {
             "Not everything works as it should.".to_owned()
         }
@@ -102,6 +107,11 @@ fn meaning(view: &View<'_>, verdict: Verdict) -> String {
         ),
         Verdict::Unavailable => "Payments have stopped in at least one group.".to_owned(),
     }
+}
+
+fn is_bank_failing(view: &View<'_>) -> bool {
+    let mut troubles = view.watch.troubles.iter();
+    troubles.any(|trouble| trouble.is_failure && kinds::concerns_other_regions(&trouble.what))
 }
 
 /// Renders the first trouble of one kind, and names the other nodes that have the same kind.

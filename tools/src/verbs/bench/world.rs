@@ -84,6 +84,11 @@ pub(crate) struct World {
     #[arg(long, value_name = "NAME", requires = "world")]
     pub(crate) lose: Option<String>,
 
+    /// Place the regions and decision clusters as this output of `quorate plan --output json` says, and
+    /// compare the medians with its predictions
+    #[arg(long, value_name = "FILE", requires = "world", conflicts_with_all = ["regions", "replicas", "decision_nodes", "kill_deciders", "lose"])]
+    pub(crate) plan: Option<PathBuf>,
+
     /// Draw the report on a world map into this SVG file [default: world.svg, unless the output is
     /// JSON]
     #[arg(long, value_name = "FILE", requires = "world")]
@@ -96,15 +101,24 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Option<Result<Answer
     Some(measure(arguments, prefix, output))
 }
 
-fn measure(arguments: &Arguments, prefix: &Path, output: Output) -> Result<Answer, Failure> {
+fn in_folder(prefix: &Path) -> PathBuf {
+    let folder = std::env::var_os("QUORATE_RTT").map(PathBuf::from);
+    folder.map_or_else(|| prefix.to_owned(), |folder| folder.join(prefix))
+}
+
+/// Reads the sites and round trips that `--world` names.
+pub(crate) fn read_atlas(prefix: &Path) -> Result<Atlas, Failure> {
+    Atlas::read(&in_folder(prefix)).map_err(|error| failure(&error, &Default::default()))
+}
+
+fn options(arguments: &Arguments, prefix: &Path) -> Result<WorldOptions, Failure> {
     let world = &arguments.world;
     if world.regions.len() < 1 + usize::from(world.abroad > 0) {
         let cause = "a single region has no other region to pay: name two, or give --abroad 0";
         return Err(Failure::new(&usage::VALUES_CONTRADICT, cause, "--regions"));
     }
-    let folder = std::env::var_os("QUORATE_RTT").map(PathBuf::from);
-    let options = WorldOptions {
-        atlas: folder.map_or_else(|| prefix.to_owned(), |folder| folder.join(prefix)),
+    Ok(WorldOptions {
+        atlas: in_folder(prefix),
         regions: world.regions.clone(),
         replicas: arguments.replicas,
         decision_nodes: world.decision_nodes,
@@ -117,7 +131,12 @@ fn measure(arguments: &Arguments, prefix: &Path, output: Output) -> Result<Answe
         data_dir: arguments.data_dir.clone(),
         program: None,
         stopped: stopped_by_signals()?,
-    };
+    })
+}
+
+fn measure(arguments: &Arguments, prefix: &Path, output: Output) -> Result<Answer, Failure> {
+    let world = &arguments.world;
+    let options = options(arguments, prefix)?;
     let unwritable = |path: &Path, cause: std::io::Error| {
         let error = BenchError::Option {
             option: "--picture",
@@ -135,11 +154,13 @@ fn measure(arguments: &Arguments, prefix: &Path, output: Output) -> Result<Answe
             .open(path);
         opened.map_err(|error| unwritable(path, error))?;
     }
-    let run = match &world.lose {
-        None => {
+    let run = match (&world.lose, &world.plan) {
+        (_, Some(path)) => bench::world::run_planned(&options, path)
+            .map(|all| (printed(output, &all, &options), all.world)),
+        (None, _) => {
             bench::world::run(&options).map(|report| (printed(output, &report, &options), report))
         }
-        Some(name) => bench::world::run_losing(&options, name)
+        (Some(name), _) => bench::world::run_losing(&options, name)
             .map(|all| (printed(output, &all, &options), all.world)),
     };
     let (text, report) = run.map_err(|error| failure(&error, &options.stopped))?;

@@ -15,9 +15,15 @@ use crate::failure::Failure;
 
 /// The polling interval of `--until` without `--watch`.
 const PAUSE: Duration = Duration::from_millis(500);
+/// The time in which a node notices a new file with a map. Until then all nodes agree on the old one.
+const FILE_NOTICED_NS: u64 = 3_000_000_000;
 
 pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
-    let mut call = RollCall::default();
+    let (mut call, mut reached_since) = (RollCall::default(), None);
+    let steady_ns = match arguments.until.as_deref() {
+        Some("same-map") => FILE_NOTICED_NS,
+        _ => 0,
+    };
     loop {
         let answer = match (look(arguments, &mut call, output), output) {
             (Ok(answer), _) => answer,
@@ -26,7 +32,10 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
             (Err(failure), Output::Text) => Answer::looked(failure.to_string(), false),
             (Err(failure), Output::Json) => Answer::looked(failure.to_json(), false),
         };
-        let is_reached = arguments.until.is_some() && answer.exit == Exit::Done;
+        let (now, holds) = (SystemClock.now(), answer.exit == Exit::Done);
+        reached_since = holds.then(|| reached_since.unwrap_or(now));
+        let is_steady = reached_since.is_some_and(|since| now.since(since) >= steady_ns);
+        let is_reached = arguments.until.is_some() && is_steady;
         if arguments.watch.is_none() && is_reached {
             return Ok(answer);
         }

@@ -19,11 +19,11 @@ const SECOND: u64 = 1_000_000_000;
 /// The rate limiter. For each region and operation, it stores the time until which the allowance is
 /// used up.
 #[derive(Debug, Default)]
-pub(super) struct Rates(BTreeMap<(usize, u8), Time>);
+pub(super) struct Rates(BTreeMap<(u64, u8), Time>);
 
 impl Rates {
     /// Returns whether a region may send a body of this many bytes now, and counts the body if so.
-    pub(super) fn admits(&mut self, key: (usize, u8), bytes: usize, rate: u64, now: Time) -> bool {
+    pub(super) fn admits(&mut self, key: (u64, u8), bytes: usize, rate: u64, now: Time) -> bool {
         let rows = match key.1 {
             operation::RESERVE => bytes / size_of::<Transfer>(),
             operation::GET_TRANSACTION_STATES => 1,

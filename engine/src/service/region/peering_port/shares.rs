@@ -18,15 +18,13 @@ type Key = (u64, u64);
 /// The remaining reservation quotas of one peering port.
 #[derive(Debug)]
 pub(super) struct Shares {
-    regions: u64,
     nodes: u64,
     granted: Mutex<BTreeMap<Key, u64>>,
 }
 
 impl Shares {
-    pub(super) fn new(regions: usize, nodes: usize) -> Self {
+    pub(super) fn new(nodes: usize) -> Self {
         Self {
-            regions: regions as u64,
             nodes: nodes as u64,
             granted: Mutex::default(),
         }
@@ -48,8 +46,14 @@ impl Shares {
 
     /// Renews the quota from the group's answer, and returns whether `events` reservations fit. A
     /// region without open reservations may always send one request.
-    pub(super) fn grant(&self, key: Key, events: u64, Reserved { open, most }: Reserved) -> bool {
-        let free = (most.get() / (2 * self.regions)).saturating_sub(open.get());
+    pub(super) fn grant(
+        &self,
+        key: Key,
+        events: u64,
+        Reserved { open, most }: Reserved,
+        regions: u64,
+    ) -> bool {
+        let free = (most.get() / (2 * regions)).saturating_sub(open.get());
         self.granted()
             .insert(key, free.saturating_sub(events) / self.nodes);
         events <= free || open.get() == 0
@@ -58,14 +62,14 @@ impl Shares {
 
 #[test]
 fn ports_that_save_their_grants_take_less_than_twice_the_share() {
-    let ports = [(); 3].map(|()| Shares::new(5, 3));
+    let ports = [(); 3].map(|()| Shares::new(3));
     let (mut open, mut questions) = (0_u64, 0);
     let first = ports.iter();
     for port in first.chain(ports.iter().flat_map(|port| [port; 2_000])) {
         let fits = port.take((0, 7), 1) || {
             questions += 1;
             let (open, most) = (open.into(), 10_000.into());
-            port.grant((0, 7), 1, Reserved { open, most })
+            port.grant((0, 7), 1, Reserved { open, most }, 5)
         };
         open += u64::from(fits);
         assert!(

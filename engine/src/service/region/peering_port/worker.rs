@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::mpsc::SyncSender;
+use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,6 +23,7 @@ use crate::client::{Client, ClientError};
 use crate::config::Layout;
 use crate::config::clock::SystemClock;
 use crate::network::tls::Tls;
+use crate::service::region::Region;
 use crate::service::region::peering_port::queue::Queue;
 use crate::service::region::peering_port::shares::Shares;
 
@@ -33,8 +34,6 @@ const LOOK: Duration = Duration::from_secs(1);
 /// A request of another region.
 pub(super) struct Question {
     pub(super) connection: ConnectionId,
-    /// The region's position in the map.
-    pub(super) from: usize,
     pub(super) cluster: u64,
     pub(super) head: RequestHead,
     pub(super) verdicts: Vec<Verdict>,
@@ -47,7 +46,8 @@ pub(super) struct Question {
 /// The answer to a remote region's request.
 pub(super) struct Done {
     pub(super) connection: ConnectionId,
-    pub(super) from: usize,
+    /// The cluster that has asked.
+    pub(super) from: u64,
     pub(super) head: RequestHead,
     pub(super) status: Status,
     pub(super) body: Bytes,
@@ -56,11 +56,11 @@ pub(super) struct Done {
 
 pub(super) struct Worker {
     client: Client,
-    /// The map, while this decision cluster still has to create the accounts in which it records
-    /// the regions' decisions.
-    founds: Option<Arc<Regions>>,
+    region: Region,
+    /// The map for whose regions this cluster has the accounts in which it records their decisions.
+    founded: Option<Arc<Regions>>,
     shares: Arc<Shares>,
-    answers: SyncSender<Done>,
+    answers: Sender<Done>,
     waker: Arc<Waker>,
 }
 
@@ -68,9 +68,9 @@ impl Worker {
     pub(super) fn new(
         layout: &Layout,
         tls: Option<Tls>,
-        founds: Option<Arc<Regions>>,
+        region: Region,
         shares: Arc<Shares>,
-        (answers, waker): (SyncSender<Done>, Arc<Waker>),
+        (answers, waker): (Sender<Done>, Arc<Waker>),
     ) -> Self {
         let identity = u128::from(SystemClock.wall()) << 64 | 1 << 63;
         let mut client = Client::new(layout.clone(), identity);
@@ -81,7 +81,8 @@ impl Worker {
         client.act_for(Some(Caller::PEERING));
         Self {
             client,
-            founds,
+            region,
+            founded: None,
             shares,
             answers,
             waker,
@@ -90,21 +91,34 @@ impl Worker {
 
     /// Runs until the port is closed.
     pub(super) fn run(mut self, queue: &Queue<Question>) {
-        while let Some(regions) = self.founds.as_ref().filter(|_| !queue.is_closed()) {
-            let accounts = decisions::accounts(regions).as_bytes().to_vec();
+        self.follow_map(queue);
+        let mut done = None;
+        while let Some((kind, together)) = queue.next(done) {
+            self.follow_map(queue);
+            self.ask(kind.1, together);
+            done = Some(kind);
+        }
+    }
+
+    /// Takes the map that is in force. A decision cluster then creates the accounts of new regions.
+    fn follow_map(&mut self, queue: &Queue<Question>) {
+        self.region.refresh();
+        let map = Arc::clone(self.region.map());
+        if (self.founded.as_ref()).is_some_and(|founded| Arc::ptr_eq(founded, &map)) {
+            return;
+        }
+        let own = map.of_cluster(self.client.layout().cluster as u32);
+        while own.is_some_and(|own| own.decides) && !queue.is_closed() {
+            let accounts = decisions::accounts(&map).as_bytes().to_vec();
             match self
                 .client
                 .request(GroupId(0), operation::CREATE_ACCOUNTS, accounts)
             {
-                Ok(_) => self.founds = None,
+                Ok(_) => break,
                 Err(_) => std::thread::park_timeout(LOOK),
             }
         }
-        let mut done = None;
-        while let Some((kind, together)) = queue.next(done) {
-            self.ask(kind.1, together);
-            done = Some(kind);
-        }
+        self.founded = Some(map);
     }
 
     fn ask(&mut self, operation: u8, mut together: Vec<Question>) {
@@ -168,7 +182,8 @@ impl Worker {
             Ok(answer) => {
                 let reserved =
                     Reserved::read_from_bytes(&answer).map_err(|_| Status::Unavailable)?;
-                Ok(self.shares.grant(key, events, reserved))
+                let regions = self.region.map().all.len() as u64;
+                Ok(self.shares.grant(key, events, reserved, regions))
             }
             // The leader runs an older version that does not count reservations, so no limit
             // applies.
@@ -181,7 +196,7 @@ impl Worker {
         // The send fails only if the port has closed.
         let _ = self.answers.send(Done {
             connection: question.connection,
-            from: question.from,
+            from: question.cluster,
             head: question.head,
             status,
             body: body.into(),

@@ -1,0 +1,122 @@
+//! Follows the file with the map of regions, and puts a changed map into force unless it would do harm.
+//!
+//! - A file counts only when two looks in a row find the same bytes, because the first half of a
+//!   map is often a valid map.
+//! - A refused map is checked again at every look, because the payments that it would strand may end.
+
+use std::sync::Arc;
+
+use raft::ids::NodeId;
+use shard::metrics::kinds;
+use transaction::regions::peering::Peering;
+use transaction::regions::{MAP_BYTES_MAX, Regions};
+
+use crate::config::Layout;
+use crate::service::region::{Region, Source};
+use crate::telemetry::notices::TARGET;
+use crate::telemetry::trouble::Trouble;
+
+/// The reason why a file is not taken, and the remedy.
+type Refusal = (String, String);
+
+/// The follower of the map's file. Each node of a region has one.
+pub(crate) struct MapFile {
+    region: Region,
+    cluster: u64,
+    /// The entry of the map on which the node's peering port listens, unless its address was given.
+    own_port: Option<Peering>,
+    /// The result of the previous read, and whether its map is in force.
+    last: Option<(Result<Vec<u8>, String>, bool)>,
+}
+
+impl MapFile {
+    pub(crate) fn new(region: &Region, layout: &Layout, node: NodeId) -> Self {
+        let region = region.refreshed();
+        let own = region.map().of_cluster(layout.cluster as u32);
+        let place = layout.nodes.iter().position(|known| known.id == node.0);
+        let own_port = own
+            .zip(place)
+            .and_then(|(own, place)| own.peering.get(place));
+        Self {
+            own_port: own_port.filter(|_| region.listen.is_none()).cloned(),
+            cluster: layout.cluster,
+            last: None,
+            region,
+        }
+    }
+
+    /// Reads the file once, and takes it or reports why not.
+    pub(crate) fn look(&mut self) {
+        let read = wal::whole_file::read(&self.region.path, MAP_BYTES_MAX as u64);
+        let read = read.map_err(|error| error.to_string());
+        let is_in_force = match self.last.take() {
+            Some((before, is_in_force)) if before == read => is_in_force || self.take(&read),
+            _ => false,
+        };
+        self.last = Some((read, is_in_force));
+        self.region.findings().own.has_other_file = !is_in_force;
+    }
+
+    fn take(&mut self, read: &Result<Vec<u8>, String>) -> bool {
+        let path = self.region.path.display().to_string();
+        let new = match self.check(read) {
+            Ok(new) => new,
+            Err((cause, what_to_do)) => {
+                let trouble = Trouble {
+                    what: kinds::MAP_NOT_TAKEN,
+                    is_failure: false,
+                    text: format!("{path} is not in force, and the node keeps its map: {cause}"),
+                    what_to_do,
+                };
+                self.region.report(Source::MapFile, &[trouble]);
+                return false;
+            }
+        };
+        if new.digest() != self.region.map().digest() {
+            let clusters = new.all.len();
+            log::info!(target: TARGET, "the changed map in {path} is in force, with {clusters} clusters");
+        }
+        self.region
+            .change(|shared| (shared.map, shared.deciders) = (Arc::new(new), None));
+        self.region.refresh();
+        self.region.report(Source::MapFile, &[]);
+        true
+    }
+
+    fn check(&self, read: &Result<Vec<u8>, String>) -> Result<Regions, Refusal> {
+        let unreadable = |cause: &String| {
+            (
+                cause.clone(),
+                "put the file back, and let the node's user read it".to_owned(),
+            )
+        };
+        let new = Regions::parse(read.as_ref().map_err(unreadable)?);
+        // Only the line is reported, because the error may quote an account's id.
+        let new = new.map_err(|error| {
+            let cause = format!("line {} has an error", error.line);
+            (
+                cause,
+                format!(
+                    "{}; `quorate config check` quotes the error",
+                    error.fault.remedy()
+                ),
+            )
+        })?;
+        let awaited = self.region.findings().awaited.clone();
+        let checked =
+            (self.region.map()).check_change(&new, self.cluster, |one| awaited.contains(&one));
+        checked.map_err(|harm| (harm.to_string(), harm.remedy().to_owned()))?;
+        let own = new.of_cluster(self.cluster as u32).expect("it was checked");
+        match self
+            .own_port
+            .as_ref()
+            .filter(|port| !own.peering.contains(port))
+        {
+            Some(port) => Err((
+                format!("it lacks {port}, where this node's peering port listens"),
+                "restart the node if its port is to move".to_owned(),
+            )),
+            None => Ok(new),
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! The question that a plan answers, and the reasons why it may have no answer.
+
+use crate::world::Loss;
+
+/// The highest weight of a pair of regions.
+pub const WEIGHT_MAX: u64 = 10_000;
+/// The most decision clusters that a plan places, which bounds the time of the search.
+pub const DECIDERS_MAX: usize = 5;
+
+/// A cluster of the bank.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Cluster {
+    /// The cluster's name.
+    pub name: String,
+    /// The number of the running cluster, for the commands.
+    pub number: Option<u64>,
+    /// The id and the site of each running node, with the leader first.
+    pub nodes: Vec<(u32, usize)>,
+    /// The sites that a region may use.
+    pub permitted: Vec<usize>,
+    /// The number of replicas that a region is to have, each at a site of its own.
+    pub replicas: usize,
+    /// The name of the decision cluster that a running region asks.
+    pub decider: Option<String>,
+}
+
+/// A bank, and the demands on its plan.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Request {
+    /// The regions.
+    pub regions: Vec<Cluster>,
+    /// The loss that each region must survive.
+    pub survive: Loss,
+    /// The weight of the payments from each region to each other one, up to [`WEIGHT_MAX`]. A missing
+    /// weight is 1.
+    pub traffic: Vec<Vec<u64>>,
+    /// The decision clusters that run now.
+    pub running_deciders: Vec<Cluster>,
+    /// The number of decision clusters to plan. With 0 the payer's region decides.
+    pub deciders: usize,
+    /// The number of replicas of each decision cluster.
+    pub decider_replicas: usize,
+    /// The sites that decision clusters may use.
+    pub decider_sites: Vec<usize>,
+    /// The loss that each decision cluster must survive.
+    pub deciders_survive: Loss,
+}
+
+/// The reason why there is no plan.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum PlanError {
+    /// A region may use fewer sites than it is to have replicas.
+    #[error("region {0} may use {1} sites, and is to have {2} replicas at different ones")]
+    TooFewSites(String, usize, usize),
+    /// No decision cluster survives the loss.
+    #[error("no {} of the known sites keep a majority after the loss of a {}", .0, .1.name())]
+    NoDecider(usize, Loss),
+    /// The plan depends on a round trip that is neither measured nor follows from coordinates.
+    #[error(
+        "the round trip between {0} and {1} is not measured, and one of them has no coordinates"
+    )]
+    UnknownRoundTrip(String, String),
+}

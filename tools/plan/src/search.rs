@@ -1,0 +1,88 @@
+//! The two exact searches: for the sites around one leader, and for the best few of many deciders.
+
+use crate::latency::Distances;
+
+/// Returns the placement with this leader whose other sites are nearest to it, such that the loss of
+/// one failure domain leaves a majority. Without `domains` nothing has to be survived.
+///
+/// The sets of sites with a limit for each domain form a matroid. Taking the nearest site that still fits
+/// therefore minimises the round trip to every member at once, and so the commit time too.
+pub(crate) fn around(
+    distances: &Distances,
+    (leader, permitted): (usize, &[usize]),
+    replicas: usize,
+    domains: Option<&[usize]>,
+) -> Option<Vec<usize>> {
+    let mut others = Vec::from_iter(permitted.iter().copied().filter(|site| *site != leader));
+    others.sort_unstable_by_key(|site| (distances.round_trip(leader, *site), *site));
+    let fits = |placement: &[usize], site: usize| {
+        domains.is_none_or(|of| {
+            placement.iter().filter(|one| of[**one] == of[site]).count() < (replicas - 1) / 2
+        })
+    };
+    let mut placement = fits(&[], leader).then(|| vec![leader])?;
+    for site in others {
+        if placement.len() < replicas && fits(&placement, site) {
+            placement.push(site);
+        }
+    }
+    (placement.len() == replicas).then_some(placement)
+}
+
+/// Returns the `count` candidates for which the sum of each region's lowest cost is least. `costs` has
+/// each candidate's cost for each region.
+///
+/// It is a branch and bound. A branch ends if it could not win even with all the candidates that are left.
+pub(crate) fn best_subset(costs: &[Vec<u64>], count: usize) -> Vec<usize> {
+    let nobody = vec![u64::MAX; costs.first().map_or(0, Vec::len)];
+    let mut lowest_from = vec![nobody.clone()];
+    for own in costs.iter().rev() {
+        lowest_from.push(lower(&lowest_from[lowest_from.len() - 1], own).collect());
+    }
+    lowest_from.reverse();
+    let mut search = Subsets {
+        costs,
+        lowest_from,
+        count: count.min(costs.len()),
+        chosen: Vec::new(),
+        best: (u64::MAX, Vec::new()),
+    };
+    search.extend(0, &nobody);
+    search.best.1
+}
+
+fn lower<'a>(one: &'a [u64], other: &'a [u64]) -> impl Iterator<Item = u64> + 'a {
+    one.iter().zip(other).map(|(one, other)| *one.min(other))
+}
+
+struct Subsets<'a> {
+    costs: &'a [Vec<u64>],
+    /// Each region's lowest cost among the candidates from each index on.
+    lowest_from: Vec<Vec<u64>>,
+    count: usize,
+    chosen: Vec<usize>,
+    best: (u64, Vec<usize>),
+}
+
+impl Subsets<'_> {
+    /// Tries every way to complete the chosen candidates, which have these lowest costs, from `first` on.
+    fn extend(&mut self, first: usize, lowest: &[u64]) {
+        let Some(later) = self.count.checked_sub(self.chosen.len() + 1) else {
+            return;
+        };
+        for next in first..self.costs.len() - later {
+            if lower(lowest, &self.lowest_from[next]).sum::<u64>() >= self.best.0 {
+                return;
+            }
+            self.chosen.push(next);
+            if later > 0 {
+                self.extend(next + 1, &Vec::from_iter(lower(lowest, &self.costs[next])));
+            } else if let sum = lower(lowest, &self.costs[next]).sum()
+                && sum < self.best.0
+            {
+                self.best = (sum, self.chosen.clone());
+            }
+            self.chosen.pop();
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! `quorate status --bank` shows all regions, as one node of the given cluster sees them.
+
+use std::time::Duration;
+
+use admin::bank::{cause, headline, is_healthy, of_nodes, open_payments, rate};
+use admin::words::{display_nanos, printable};
+use engine::monitor::ANNEX;
+use engine::region::bank::{Bank, Health};
+use net::inspect::{InspectHead, Topic};
+use serde::Serialize;
+
+use super::Arguments;
+use crate::answer::{Answer, SCHEMA_VERSION, formatted};
+use crate::catalogue::usage;
+use crate::choices::Output;
+use crate::failure::Failure;
+use crate::nodes::{Nodes, Silence, in_parallel, unanswered};
+use crate::table::columns;
+
+#[derive(Serialize)]
+struct Report {
+    schema_version: u32,
+    healthy: bool,
+    same_map: bool,
+    #[serde(flatten)]
+    bank: Bank,
+}
+
+pub(super) fn look(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
+    let bank = fetch(&arguments.nodes, arguments.timeout)?.ok_or_else(|| in_no_region("--bank"))?;
+    let report = Report {
+        schema_version: SCHEMA_VERSION,
+        healthy: is_healthy(&bank),
+        same_map: bank.has_one_map(),
+        bank,
+    };
+    let is_reached = match arguments.until.as_deref() {
+        Some("same-map") => report.same_map,
+        _ => report.healthy,
+    };
+    Ok(Answer::looked(
+        formatted(output, &report, |report| render(&report.bank)),
+        is_reached,
+    ))
+}
+
+/// Returns the failure of a command that needs a bank, but has found a cluster without a map.
+pub(crate) fn in_no_region(place: &str) -> Failure {
+    let cause = "the nodes have no view of a bank: they were started without --map, or run an older version";
+    let fix = "name the nodes of a region, which `quorate start --map` has started";
+    Failure::new(&usage::CONFIGURATION, cause, place).with_fix(vec![fix.to_owned()])
+}
+
+/// Returns the view of the node at the given addresses that hears most regions, or `None` if the nodes
+/// are in no region.
+pub(crate) fn fetch(nodes: &Nodes, timeout: Duration) -> Result<Option<Bank>, Failure> {
+    let contact = nodes.contact()?;
+    let ask = |address| {
+        let mut connection = contact.connect(address, timeout)?;
+        connection.ask(&InspectHead {
+            id: 0,
+            topic: Topic::Status,
+            argument: ANNEX,
+        })?;
+        let body = connection.receive(timeout)?.bulk;
+        // A node in no region answers with a page of its status, and so does one that reads its log.
+        let page: serde_json::Value = serde_json::from_slice(&body).map_err(|_| Silence::Report)?;
+        match page["storage"] == "starting" {
+            true => Err(Silence::Report),
+            false => Ok(serde_json::from_value::<Bank>(page).ok()),
+        }
+    };
+    let answers = in_parallel(&contact.addresses, |place| Nodes::ask_at(place, ask));
+    if answers.iter().all(Result::is_err) {
+        let silences = answers.into_iter().filter_map(Result::err);
+        return Err(unanswered(contact.addresses.iter().zip(silences)));
+    }
+    let silent = |bank: &Bank| {
+        bank.regions
+            .iter()
+            .filter(|one| one.health == Health::Silent)
+            .count()
+    };
+    Ok(answers
+        .into_iter()
+        .filter_map(|answer| answer.ok()?.1)
+        .min_by_key(silent))
+}
+
+fn render(bank: &Bank) -> String {
+    let own = bank.region(&bank.seen_from);
+    let head = [
+        "region",
+        "state",
+        "nodes",
+        "round trip",
+        "sent/s",
+        "received/s",
+        "open",
+        "decider",
+        "version",
+        "sites",
+    ];
+    let mut rows = vec![head.map(str::to_owned)];
+    let mut causes = String::new();
+    for region in &bank.regions {
+        let from = own.filter(|own| own.name != region.name);
+        let heard = if region.health == Health::Silent {
+            0
+        } else {
+            region.nodes.len()
+        };
+        let cells = [
+            Some(region.name.clone()),
+            Some(region.health.name().to_owned()),
+            Some(format!("{heard}/{}", region.ports)),
+            from.and_then(|own| bank.round_trip_ns(own, region))
+                .map(display_nanos),
+            from.map(|own| rate(bank.payments_per_second(own, region))),
+            from.map(|own| rate(bank.payments_per_second(region, own))),
+            open_payments(region),
+            region
+                .decider
+                .clone()
+                .or_else(|| region.decides.then(|| "(decides)".to_owned())),
+            Some(of_nodes(region, |node| &node.version)),
+            Some(of_nodes(region, |node| &node.site)),
+        ];
+        rows.push(cells.map(|cell| {
+            cell.filter(|text| !text.is_empty())
+                .unwrap_or_else(|| "-".to_owned())
+        }));
+        if let Some(cause) = cause(bank, region) {
+            causes += &(printable(&format!("{}: {cause}", region.name)) + "\n");
+        }
+    }
+    let (headline, own) = (printable(&headline(bank)), printable(&bank.seen_from));
+    let gap = if causes.is_empty() { "" } else { "\n" };
+    format!(
+        "{headline}\nround trips and payments are those of region {own}\n\n{}{gap}{causes}",
+        columns(&rows)
+    )
+}

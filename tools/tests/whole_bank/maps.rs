@@ -1,0 +1,182 @@
+//! Tests that running nodes take a changed map, and refuse one that would do harm.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use engine::{Client, GroupId, Layout, NodeAddress};
+use ledger::instruction::operation::RESERVE;
+use ledger::transaction::{Reserve, number};
+use zerocopy::IntoBytes;
+
+use super::*;
+
+const JP: usize = 2;
+const NORTH: usize = 3;
+
+/// Sets a flag when it is dropped, so that a failed assertion ends the other threads of a scope.
+struct EndsLoad<'a>(&'a AtomicBool);
+
+impl Drop for EndsLoad<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+#[test]
+fn a_third_region_joins_two_under_load_without_a_restart_or_a_failed_request() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let plan = Plan {
+        nodes: 3,
+        groups: 2,
+        patience: "20s",
+    };
+    let mut bank = Bank::open_as(
+        plan,
+        base.path(),
+        &[("de", 49), ("us", 1), ("jp", 81)],
+        &[("north", 9001)],
+    );
+    bank.write_map("live.toml", "jp", plan.patience);
+    // The decision cluster must not know the new region's account from an earlier start.
+    bank.kill(NORTH, 0);
+    bank.format(NORTH, 0);
+    [DE, US, NORTH]
+        .into_iter()
+        .for_each(|at| bank.start(at, "live.toml"));
+    until_healthy(&bank);
+    until("the newcomer is refused", || {
+        trouble(&bank, JP, "region_silent").is_some()
+    });
+
+    let (clients, is_done) = ([bank.client(DE), bank.client(US)], AtomicBool::new(false));
+    let mut sent: Vec<Vec<Transfer>> = std::thread::scope(|scope| {
+        let (bank, is_done, ends_load) = (&bank, &is_done, EndsLoad(&is_done));
+        let load = |(from, mut client): (usize, crate::caller::Caller)| {
+            let ids = ((from as u128 + 1) << 32..).take_while(|_| !is_done.load(Ordering::Relaxed));
+            let payments = ids.map(move |id| bank.payment(id, from, &[1 - from], 1));
+            scope.spawn(move || {
+                Vec::from_iter(
+                    payments.inspect(|one| assert_eq!(client.create_transfers(one), [CREATED; 2])),
+                )
+            })
+        };
+        let loads = Vec::from_iter(clients.into_iter().enumerate().map(load));
+        bank.write_map("live.toml", "", plan.patience);
+        until("all nodes have the new map", || {
+            let view = bank.document(JP, &["status", "--bank"]);
+            view["same_map"] == true
+        });
+        assert_eq!(
+            run(&[
+                "status",
+                "--bank",
+                "--until=same-map",
+                &address_of(bank, DE)
+            ])
+            .0,
+            Some(0)
+        );
+        drop(ends_load);
+        loads
+            .into_iter()
+            .flat_map(|load| load.join().expect("no payment has failed"))
+            .collect()
+    });
+    assert!(sent.len() > 2);
+    for (id, (from, to)) in (1..).zip([(DE, JP), (JP, US), (US, JP)]) {
+        sent.push(bank.payment(id, from, &[to], 3));
+        assert_eq!(
+            bank.client(from).create_transfers(&sent[sent.len() - 1]),
+            [CREATED; 2]
+        );
+    }
+    assert_eq!(bank.check(&sent), sent.len());
+}
+
+/// Leaves a reservation in the first region that waits for the decision of this cluster.
+fn reserve_for(bank: &Bank, decider: u64) {
+    let head = Reserve {
+        number: number(1, 1, 1, 0).into(),
+        first_group: transaction::address::of(decider, 0).into(),
+        events: 1.into(),
+        ..Reserve::default()
+    };
+    let event = Transfer::new(5, bank.regions[DE].ledger(), 1).between(PAYER, PAYER + 1);
+    let address = bank.regions[DE].nodes[0].listen;
+    let layout = Layout::new(49, vec![NodeAddress { id: 1, address }], 1, 1);
+    let body = [head.as_bytes(), event.as_bytes()].concat();
+    Client::new(layout, 1)
+        .request(GroupId(0), RESERVE, body)
+        .expect("an answer");
+}
+
+#[test]
+fn a_node_keeps_its_map_if_the_new_one_would_do_harm_and_reports_one_that_differs() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let plan = Plan {
+        patience: "10m",
+        ..Plan::SMALL
+    };
+    let mut bank = Bank::open_as(
+        plan,
+        base.path(),
+        &[("de", 49), ("us", 1)],
+        &[("north", 9001)],
+    );
+    let (map, file) = (bank.map(), base.path().join("de.toml"));
+    std::fs::write(&file, &map).expect("writable");
+    bank.start(DE, "de.toml");
+    until_healthy(&bank);
+    reserve_for(&bank, 9001);
+    let without_decider = &map[..map
+        .find("[[region]]\nname = \"north\"")
+        .expect("it is last")];
+    let own_port = bank.regions[DE].nodes[0].peering.to_string();
+    let mut client = bank.client(DE);
+    for (id, (new, cause)) in (1..).zip([
+        (
+            map.replace("cluster = 1\n", "cluster = one\n"),
+            "line 12 has an error",
+        ),
+        (
+            map.replace("1000..1999", "2000..2999"),
+            "takes ledger 1000 away from region us",
+        ),
+        (
+            map.replace("cluster = 1\n", "cluster = 2\n"),
+            "gives region us another cluster than 1",
+        ),
+        (
+            map.replace("cluster = 1\n", "cluster = 1\ngroups = 2\n"),
+            "changes the groups of region us",
+        ),
+        (
+            without_decider.to_owned(),
+            "drops the decision cluster north",
+        ),
+        (
+            map.replace(&own_port, "localhost:1"),
+            "where this node's peering port listens",
+        ),
+    ]) {
+        std::fs::write(&file, new).expect("writable");
+        until(cause, || {
+            trouble(&bank, DE, "map_not_taken").is_some_and(|text| text.contains(cause))
+        });
+        assert_eq!(
+            client.create_transfers(&bank.payment(id, DE, &[US], 1)),
+            [CREATED; 2]
+        );
+    }
+    let view = bank.document(US, &["status", "--bank"]);
+    assert!(
+        view["regions"][DE]["nodes"][0]["open_payments"].as_u64() >= Some(1),
+        "{view}"
+    );
+
+    std::fs::write(&file, format!("rate = 5000\n{map}")).expect("writable");
+    until("the other region sees the difference", || {
+        trouble(&bank, US, "map_differs").as_deref()
+            == Some("nodes of de have another map of regions")
+    });
+    assert_eq!(trouble(&bank, DE, "map_not_taken"), None);
+}

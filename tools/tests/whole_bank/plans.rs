@@ -1,0 +1,158 @@
+//! Tests `quorate plan` for a new bank and for a running one.
+
+use serde_json::json;
+
+use super::*;
+
+const SITES: [(&str, f64, f64); 8] = [
+    ("Frankfurt", 50.1, 8.7),
+    ("Offenbach", 50.1, 8.8),
+    ("Berlin", 52.5, 13.4),
+    ("Munich", 48.1, 11.6),
+    ("Mannheim", 49.5, 8.5),
+    ("Boston", 42.4, -71.1),
+    ("Albany", 42.7, -73.8),
+    ("Dallas", 32.8, -96.8),
+];
+
+fn plan_of(words: &[&str]) -> (Option<i32>, Value) {
+    let (code, text) = run(&[&["plan", "--output=json"], words].concat());
+    (code, serde_json::from_str(&text).expect("a document"))
+}
+
+#[test]
+fn a_new_bank_is_planned_and_a_region_that_cannot_survive_is_named() {
+    let (code, plan) = plan_of(&["--world", "--regions=all", "--deciders=3"]);
+    let clusters = plan["clusters"].as_array().expect("a list");
+    assert_eq!(
+        (code, clusters.len(), plan["pairs"].as_array().map(Vec::len)),
+        (Some(3), 23, Some(400))
+    );
+    for cluster in clusters {
+        let stops = cluster["planned"]["commit_after_loss_ms"].is_null();
+        assert_eq!(cluster["obstacle"].is_string(), stops, "{cluster}");
+        assert!(
+            stops || cluster["name"] != "sg",
+            "all its sites are in one city"
+        );
+        assert!(!stops || cluster["decides"] == false);
+    }
+    let (code, text) = run(&["plan", "--world", "--regions=de,xx"]);
+    assert!(
+        code == Some(2) && text.contains("no site in the country \"xx\""),
+        "{text}"
+    );
+}
+
+#[test]
+fn a_plan_is_run_by_the_benchmark() {
+    let folder = crate::world::distances();
+    let (world, file) = (
+        format!("--world={}/small", folder.path().display()),
+        folder.path().join("plan.json"),
+    );
+    let sizes = [
+        "--replicas=1",
+        "--decision-nodes=1",
+        "--survive=nothing",
+        "--deciders-survive=nothing",
+    ];
+    let (code, plan) =
+        plan_of(&[&[&world, "--regions=ea,we", "--deciders=2"], &sizes[..]].concat());
+    assert_eq!(code, Some(0), "{plan}");
+    // Each region decides at its own site: three commits at home, the payee's, and the decider's.
+    assert_eq!(
+        plan["pairs"][1],
+        json!({ "from": "ea", "to": "we", "predicted_ms": 30.0 })
+    );
+    assert_eq!(
+        plan["clusters"][1]["deciders"],
+        json!(["decisions-west", "decisions-east"])
+    );
+    std::fs::write(&file, plan.to_string()).expect("writable");
+    let flags = [
+        "--duration=2s",
+        "--rate=40",
+        "--abroad=50",
+        "--io=threads",
+        "--output=json",
+    ];
+    let (code, text) = run(&[
+        &["bench", &world, &format!("--plan={}", file.display())],
+        &flags[..],
+    ]
+    .concat());
+    let report: Value = serde_json::from_str(&text).expect("a document");
+    assert_eq!(
+        (code, report["predictions"].as_array().map(Vec::len)),
+        (Some(0), Some(4)),
+        "{text}"
+    );
+}
+
+#[test]
+fn a_running_bank_is_planned_within_its_map() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let mut bank = Bank::open_as(
+        Plan {
+            nodes: 3,
+            ..Plan::SMALL
+        },
+        base.path(),
+        &[("de", 49), ("us", 1)],
+        &[],
+    );
+    let sections = SITES.map(|(name, north, east)| {
+        format!("[[site]]\nname = '{name}'\ncoordinates = [{north}, {east}]\n")
+    });
+    let map = (bank.map())
+        .replace(
+            "cluster = 49\n",
+            "cluster = 49\nsites = ['Frankfurt', 'Offenbach', 'Berlin', 'Munich']\n",
+        )
+        .replace(
+            "cluster = 1\n",
+            "cluster = 1\nsites = ['Boston', 'Albany', 'Dallas']\n",
+        );
+    let file = base.path().join("bank.toml");
+    std::fs::write(&file, map + &sections.concat()).expect("writable");
+    for (node, (site, ..)) in bank.regions[DE].nodes.iter_mut().zip(SITES) {
+        node.more_flags = vec![format!("--location={site}")];
+    }
+    bank.regions[US].nodes[0].more_flags = vec!["--location=Dallas".to_owned()];
+    [DE, US]
+        .into_iter()
+        .for_each(|at| bank.start(at, "bank.toml"));
+    assert_eq!(
+        until_healthy(&bank)["regions"][US]["coordinates"],
+        json!([32.8, -96.8])
+    );
+    let (code, text) = run(&["plan", &address_of(&bank, DE)]);
+    assert!(
+        code == Some(2) && text.contains("region us may use 1 sites"),
+        "{text}"
+    );
+
+    let (code, plan) = plan_of(&[&address_of(&bank, DE), &format!("--map={}", file.display())]);
+    let commands = |at: usize| {
+        plan["clusters"][at]["commands"][0]
+            .as_str()
+            .unwrap_or_default()
+    };
+    // Frankfurt and Offenbach fail together, and the map does not permit Mannheim.
+    assert!(
+        plan["clusters"][DE]["now"]["commit_after_loss_ms"].is_null(),
+        "{plan}"
+    );
+    assert!(
+        commands(DE).contains("--add 4=MUNICH:4000 --remove "),
+        "{plan}"
+    );
+    assert!(
+        commands(US).starts_with("quorate members --cluster 1 --at DALLAS:4000 --add 2="),
+        "{plan}"
+    );
+    assert!(
+        code == Some(0) && plan["abroad_now"].is_object() && plan["not_measured"][0].is_array()
+    );
+}
