@@ -34,7 +34,7 @@ fn lock() -> MutexGuard<'static, Option<Pump>> {
     PUMP.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Lets the caller use the pump, which stands still meanwhile. There must have been a relay.
+/// Runs `work` under the pump's lock, so no bytes move meanwhile. Call [`start`] first.
 pub(super) fn with<T>(work: impl FnOnce(&mut Pump) -> T) -> T {
     work(lock().as_mut().expect("the first relay has started it"))
 }

@@ -1,5 +1,5 @@
-//! What people do with a region's rules: they write a file, read in words what it changes, sign it, try
-//! it on the past, and ask a cluster why it has refused something.
+//! This crate implements the `quorate rules` commands. It parses a region's rules file, describes how two
+//! versions differ, signs a version, evaluates it against past transfers, and explains a refusal.
 //!
 //! Everything that reads a cluster takes an [`engine::changes::Source`], so it runs in the caller's own
 //! process and costs the nodes only reads.

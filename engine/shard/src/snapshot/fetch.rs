@@ -130,8 +130,8 @@ impl Fetches {
         self.list.iter().any(|fetch| fetch.slot == slot)
     }
 
-    /// Returns whether the group in this slot has restored a fetched snapshot, and made it its base,
-    /// but has not told Raft yet.
+    /// Returns whether the group in this slot has restored its state machine from a fetched snapshot,
+    /// but has not yet reported the installation to Raft.
     pub(crate) fn is_finishing(&self, slot: u32) -> bool {
         let is_last = |stage| matches!(stage, &FetchStage::Recording(_) | &FetchStage::Recorded(_));
         (self.list.iter()).any(|fetch| fetch.slot == slot && is_last(&fetch.stage))

@@ -172,8 +172,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         now: Time,
         wall: u64,
     ) -> bool {
-        // The new base of an installation would be forgotten below, and the installation would wait
-        // for it for ever. A leader's log has that base already.
+        // The code below forgets a base snapshot beyond the log's end. A follower that is installing
+        // that snapshot would then wait for ever for its record, so it finishes first. A leader need
+        // not wait, because its log already reaches the snapshot.
         let leads = self.groups.replicas[slot as usize].raft.role() == Role::Leader;
         if !leads && self.snapshots.fetches.is_finishing(slot) {
             return false;
