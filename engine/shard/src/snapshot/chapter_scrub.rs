@@ -152,6 +152,15 @@ impl Snapshots {
                 chapter_scrub.turn_to(if is_end { 0 } else { next }, 0);
                 continue;
             };
+            let is_replaced = |refetch: &Refetch| {
+                (refetch.slot, refetch.inward.name.number)
+                    == (chapter_scrub.slot, chapter_scrub.chapter as u64)
+            };
+            if chapter_scrub.refetch.as_ref().is_some_and(is_replaced) {
+                // A pass could read the corrupt file first and its replacement later, and blame the latter.
+                chapter_scrub.turn_to(chapter_scrub.slot, chapter_scrub.chapter + 1);
+                continue;
+            }
             if chapter_scrub.file.is_some_and(|before| before != file) {
                 // An installed snapshot has replaced the chapter meanwhile, so begin it again.
                 chapter_scrub.turn_to(chapter_scrub.slot, chapter_scrub.chapter);

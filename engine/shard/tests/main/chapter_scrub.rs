@@ -76,6 +76,21 @@ fn a_corrupt_or_lost_chapter_of_a_running_node_is_fetched_from_a_peer() {
 }
 
 #[test]
+fn a_chapter_is_not_read_again_while_its_replacement_is_fetched() {
+    let mut world = world(3);
+    // The fetch then lasts for several passes of the scrub.
+    world.wire.cut(3, 1);
+    world.wire.0.borrow_mut().distance = 100_000_000;
+    corrupt(&world, 3, 1, false);
+    world.run_until(60 * SECOND, "the repair", |world| {
+        world.shard(3).maintenance_counts().chapters_repaired > 0
+    });
+    world.run_for(5 * SECOND);
+    let counts = world.shard(3).maintenance_counts();
+    assert_eq!((counts.chapters_corrupt, counts.chapters_repaired), (1, 1));
+}
+
+#[test]
 fn a_peer_whose_chapter_is_corrupt_too_is_passed_over() {
     let mut world = world(3);
     corrupt(&world, 1, 1, false);
