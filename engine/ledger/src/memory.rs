@@ -3,7 +3,6 @@
 
 pub(crate) mod account_blocks;
 pub(crate) mod account_state;
-pub(crate) mod bin_sort;
 pub(crate) mod buckets;
 pub(crate) mod freezing;
 pub(crate) mod gap;

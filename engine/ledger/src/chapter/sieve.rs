@@ -10,8 +10,6 @@
 
 use crate::chapter::chapter_set::ChapterSet;
 use crate::chapter::find_blocks::{Field, Key};
-use crate::chapter::hash_index::HASH_BITS;
-use crate::memory::bin_sort::roughly_sorted;
 use crate::records::limits::EVENTS_MAX;
 use crate::records::transfer::Transfer;
 
@@ -85,9 +83,7 @@ impl Sieve {
                 self.0[place as usize / 64] |= 1 << (place % 64);
             }
         }
-        let keys = roughly_sorted(keys, |(key, _)| {
-            u64::from(key.hash()) << (u64::BITS - HASH_BITS)
-        });
+        keys.sort_unstable_by_key(|(key, _)| key.hash());
         for part in keys.chunk_by(|one, next| chapters.part_of(one.0) == chapters.part_of(next.0)) {
             for chapter in chapters.indexing(part[0].0, end) {
                 let index = chapter.ids();

@@ -331,8 +331,7 @@ impl Search {
 
     /// Settles the ids that no volume has, and returns the items that must be looked up.
     fn sift(&mut self, books: &Books, open: Vec<usize>) -> Vec<usize> {
-        let (mut maybe, mut places) = (Vec::new(), Vec::with_capacity(open.len()));
-        let mut ids = Vec::with_capacity(open.len());
+        let (mut maybe, mut places, mut ids) = (Vec::new(), Vec::new(), Vec::new());
         for at in open {
             match &self.items[at] {
                 Item {

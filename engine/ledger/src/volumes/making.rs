@@ -11,7 +11,6 @@ use zerocopy::FromZeros;
 
 use crate::chapter::event_row::EventRow;
 use crate::chapter::{Chapter, FOOTER_BYTES};
-use crate::memory::bin_sort;
 use crate::records::transfer::TransferFlags;
 use crate::volumes::band::{self, SAMPLES};
 use crate::volumes::head::{ChapterEntry, Head, IdRange, Summary};
@@ -92,11 +91,14 @@ impl Piece {
     ) -> bool {
         let Some(writer) = &mut self.writer else {
             let mut entries = core::mem::take(&mut self.entries);
-            let piece_bits = self.layout.piece_bits.get() as u32;
-            bin_sort::sort(&mut entries, piece_bits, |entry| entry.0);
+            match (volume.height, table) {
+                (1, Table::Ids) => entries.sort_unstable_by_key(|entry| entry.0),
+                // The entries of each child are sorted already, which this sort makes use of.
+                _ => entries.sort_by_key(|entry| entry.0),
+            }
             table::join(&mut entries);
             if number == 0 {
-                self.layout = Layout::new(piece_bits, entries.len());
+                self.layout = Layout::new(self.layout.piece_bits.get() as u32, entries.len());
             }
             let writer =
                 PieceWriter::new(entries, self.layout, seal, volume.piece_file(table, number));

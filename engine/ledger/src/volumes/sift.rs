@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use crate::memory::bin_sort::roughly_sorted;
 use crate::memory::prefetch::prefetch;
 use crate::records::mutants::{Mutant, is_planted};
 use crate::volumes::head::{Head, IdRange};
@@ -30,7 +29,6 @@ pub(crate) enum Verdict {
 }
 
 /// An id that is being sifted.
-#[derive(Clone, Copy)]
 struct Candidate {
     key: u64,
     /// The id's position in the caller's list.
@@ -55,7 +53,7 @@ impl Reader {
         };
         let lists = Vec::from_iter(roots.iter().filter(matters));
         let mut verdicts = vec![Verdict::Absent; ids.len()];
-        let mut candidates = Vec::with_capacity(ids.len());
+        let mut candidates = Vec::new();
         for (place, &(id, _)) in (0..).zip(ids) {
             if band.contains(id) && roots.iter().any(|root| root.summary.band.contains(id)) {
                 verdicts[place as usize] = Verdict::Maybe;
@@ -100,7 +98,7 @@ impl Reader {
         verdicts: &mut [Verdict],
     ) {
         if !roots.is_empty() {
-            candidates = roughly_sorted(&candidates, |candidate| candidate.key);
+            candidates.sort_unstable_by_key(|candidate| candidate.key);
         }
         for group in candidates.chunks_mut(TOGETHER) {
             if !roots.is_empty() && self.is_saturated() {
