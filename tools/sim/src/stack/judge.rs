@@ -272,7 +272,14 @@ impl Payments {
             let continues = cursor
                 .zip(seen.last().and_then(|last| from(last.number.get())))
                 .is_some_and(|(cursor, found)| cursor.verify(found, read) != Ok(None));
-            if continues != now.starts_with(seen) && !seen.is_empty() {
+            // A cursor does not cover the failed ids between its anchor and its own change.
+            let anchor = seen.iter().rposition(|one| one.event.timestamp.get() != 0);
+            let is_truthful = if continues {
+                now.starts_with(&seen[..anchor.map_or(0, |at| at + 1)])
+            } else {
+                seen.is_empty() || !now.starts_with(seen)
+            };
+            if !is_truthful {
                 return Err(Broken::Acknowledged {
                     scope: *scope,
                     request: 0,

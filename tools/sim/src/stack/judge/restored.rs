@@ -3,8 +3,8 @@
 //! - A restore halves no payment within one cluster.
 //! - A payment between regions is whole or absent everywhere, or the last reconciliation lists it as
 //!   partial. It is partial only if a part was lost, and never because a part was voided.
-//! - No part of a posted payment is voided, unless the decider has lost its own transfers. A second
-//!   restore can then bring back a reservation, which follows the tombstone in the decider.
+//! - No part of a posted payment is voided, unless the decider or the gate has lost its own transfers. A
+//!   second restore can then bring back a reservation, which follows the tombstone there.
 //! - Every two regions record the same debts with each other, and none reports a loss any more.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -165,10 +165,11 @@ impl Stack {
             .retain(|(scope, _)| world.newest(*scope, |it| has_objected(it, number)) != Some(true));
         let map = self.bank.map(false);
         for (scope, part) in voided {
-            let decider = (map.as_ref()).and_then(|map| map.current_address(part.decider.get()));
+            let asked =
+                [part.decider, part.gate].map(|group| map.as_ref()?.current_address(group.get()));
             let is_decider_lost = tombstones.iter().any(|(at, _)| {
                 let address = address::of(world.cluster_number(at.cluster), at.group);
-                self.bank.keeps_ledgers(at.cluster) && Some(address) == decider
+                self.bank.keeps_ledgers(at.cluster) && asked.contains(&Some(address))
             });
             if !is_decider_lost || !self.payments.restored.contains(&scope.cluster) {
                 let how = format!("it has voided {number:x}, which another had posted");
