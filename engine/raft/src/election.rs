@@ -117,17 +117,18 @@ impl Raft {
         }
         if self.leader.is_some() {
             let timeout = self.config.election_timeout;
-            let heard = self.leader_heard(liveness);
+            let (heard, grace) = self.leader_heard(liveness);
             let age = self.now.since(heard);
-            if age < timeout && !self.follower_state.unconfirmed {
+            if age < timeout + grace && !self.follower_state.unconfirmed {
                 self.alarms = Alarms::REST;
                 if age >= timeout / 2 {
-                    self.alarms.check_at = Alarm::at(heard.plus(timeout));
+                    self.alarms.check_at = Alarm::at(heard.plus(timeout + grace));
                 }
                 return;
             }
             if !self.alarms.campaign_at.is_set() {
-                self.alarms = self.election.wait_for_silence(heard, timeout);
+                let delay = grace.saturating_sub(timeout / 5);
+                self.alarms = self.election.wait_for_silence(heard.plus(delay), timeout);
             }
         }
         if !self.alarms.campaign_at.is_set() {
@@ -138,14 +139,18 @@ impl Raft {
         }
     }
 
-    /// Returns when the leader was last heard from. Heartbeats of the leader's node count too,
-    /// unless the connection has broken since the leader's last message in this group.
-    fn leader_heard(&self, liveness: &Liveness) -> Time {
+    /// Returns when the leader was last heard from, and the grace for its silence. Heartbeats and grace
+    /// of the leader's node count only if the connection has not broken since its last message in this group.
+    fn leader_heard(&self, liveness: &Liveness) -> (Time, u64) {
         let spoke = self.follower_state.heard;
-        match self.leader.and_then(|leader| liveness.last_heard(leader)) {
-            Some(heard) if !self.follower_state.unconfirmed => heard.max(spoke),
-            _ => spoke,
-        }
+        let leader = self.leader.filter(|_| !self.follower_state.unconfirmed);
+        let of_node = |node| {
+            Some((
+                liveness.last_heard(node)?.max(spoke),
+                liveness.grace(node).as_leader,
+            ))
+        };
+        leader.and_then(of_node).unwrap_or((spoke, 0))
     }
 
     /// Returns whether this replica must ignore candidates (leader stickiness): it leads, its
@@ -160,7 +165,8 @@ impl Raft {
         match self.role {
             Role::Leader => true,
             Role::Follower if self.leader.is_some() => {
-                self.now.since(self.leader_heard(liveness)) < self.config.election_timeout
+                let (heard, grace) = self.leader_heard(liveness);
+                self.now.since(heard) < self.config.election_timeout + grace
             }
             _ => false,
         }

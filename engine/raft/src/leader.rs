@@ -355,6 +355,7 @@ impl Raft {
         };
         let since = leader_state.since;
         let heard = |node: NodeId| liveness.last_heard(node).map_or(since, |at| at.max(since));
+        let deadline = |node: NodeId| heard(node).plus(timeout + liveness.grace(node).as_follower);
         for progress in leader_state
             .peers
             .iter_mut()
@@ -373,22 +374,17 @@ impl Raft {
             return;
         }
         let membership = self.configurations.latest();
-        let quorum_within = |age: u64| {
-            membership.is_election_quorum(|node| node == id || now.since(heard(node)) < age)
-        };
-        if !quorum_within(timeout) {
+        if !membership.is_election_quorum(|node| node == id || now < deadline(node)) {
             return self.resign();
         }
         leader_state.check_at = Alarm::NEVER;
-        if !quorum_within(timeout / 2) {
+        if !membership.is_election_quorum(|node| node == id || now.since(heard(node)) < timeout / 2)
+        {
             // A voter that the quorum needs has been silent for half a timeout. Check again when
             // its timeout expires.
             let needed = membership.members().iter().map(|member| member.node);
-            let oldest = needed
-                .filter(|&node| node != id)
-                .map(heard)
-                .filter(|at| now.since(*at) < timeout);
-            let lost = oldest.min().map(|at| Alarm::at(at.plus(timeout)));
+            let deadlines = needed.filter(|&node| node != id).map(deadline);
+            let lost = deadlines.filter(|at| now < *at).min().map(Alarm::at);
             leader_state.check_at = lost.unwrap_or(Alarm::NEVER);
         }
     }

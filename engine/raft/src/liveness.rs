@@ -9,12 +9,24 @@
 
 use crate::ids::{NodeId, Time};
 
+/// The nanoseconds for which a node may stay silent beyond the election timeout.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Grace {
+    /// The grace that it gets as a follower, before its leader steps down for want of a quorum.
+    pub as_follower: u64,
+    /// The grace that it gets as a leader, before its followers vote for another. The first fifth of a
+    /// timeout delays no campaign, because a successor of rank 1 waits longer than that anyway.
+    pub as_leader: u64,
+}
+
 /// The liveness and clock information about one other node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Heard {
     node: NodeId,
     at: Time,
     incarnation: u64,
+    grace: Grace,
     acknowledged: Option<Time>,
     /// A reading of our clock and a reading of the other node's clock. Ours was not taken later
     /// than theirs.
@@ -55,6 +67,7 @@ impl Liveness {
                     node,
                     at: now,
                     incarnation,
+                    grace: Grace::default(),
                     acknowledged: None,
                     clocks: None,
                 };
@@ -104,6 +117,21 @@ impl Liveness {
             sent.0.saturating_add(apart.saturating_sub(drifted))
         };
         Some(Time(at))
+    }
+
+    /// Lets a node that has been heard from stay silent beyond the election timeout, because its link often
+    /// stalls. A leader whose connection has closed gets no grace. With leases there must be none.
+    pub fn set_grace(&mut self, node: NodeId, grace: Grace) {
+        if let Ok(at) = self.find(node) {
+            self.nodes[at].grace = grace;
+        }
+    }
+
+    /// Returns the grace that was last set for a node.
+    #[must_use]
+    pub fn grace(&self, node: NodeId) -> Grace {
+        self.find(node)
+            .map_or(Grace::default(), |at| self.nodes[at].grace)
     }
 
     /// Returns when the node was last heard from.

@@ -39,8 +39,9 @@ pub enum Sizes {
     /// Every quorum is a majority of the voters.
     #[default]
     Majority,
-    /// While all voters keep up, a commit needs one voter fewer than a majority, but at least two,
-    /// and an election needs correspondingly more. Otherwise every quorum is a majority.
+    /// While all voters keep up and the leader sees a gain in it, a commit needs one voter fewer than a
+    /// majority, but at least two, and an election needs correspondingly more. Otherwise every quorum is
+    /// a majority.
     Auto,
     /// The operator has chosen the sizes.
     Fixed {

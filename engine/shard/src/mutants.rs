@@ -100,6 +100,9 @@ pub enum Mutant {
     CopyJoinsUnchecked,
     /// A group that commits nothing is not reported as long as it has a leader.
     StallUnnoticed,
+    /// Stalls of a link give no grace, and make a leader hand over even if they come one at a time. The
+    /// released versions behave like this.
+    JitterIgnored,
 }
 
 #[cfg(feature = "mutants")]

@@ -15,12 +15,14 @@ pub(crate) mod directory;
 pub(crate) mod distances;
 pub mod encryption;
 pub(crate) mod inquiry;
+pub(crate) mod outages;
 pub mod packet;
 pub(crate) mod peer_fetch;
 pub mod placement;
 pub(crate) mod question;
 pub(crate) mod relay;
 pub(crate) mod round_trip;
+pub(crate) mod stalls;
 pub(crate) mod standing;
 
 use std::collections::VecDeque;
@@ -32,6 +34,7 @@ use raft::ids::{NodeId, Time};
 use crate::limits;
 use crate::metrics::notice::Notice;
 use crate::peers::round_trip::RoundTrip;
+use crate::peers::stalls::Stalls;
 
 /// The number of failures within [`FAILURES_NS`] at which a link counts as unstable.
 const FAILURES: usize = 3;
@@ -54,6 +57,7 @@ pub struct Peer {
     /// True if the peer still has the disk with which the cluster was founded.
     pub(crate) is_founder: bool,
     round_trip: RoundTrip,
+    pub(crate) stalls: Stalls,
     /// The time at which the last envelope from the peer arrived.
     pub heard: Option<Time>,
     /// True if, at the last heartbeat, the peer had sent something within an election timeout.
@@ -113,6 +117,7 @@ impl Peers {
                 level_unasked: 0,
                 is_founder: false,
                 round_trip: RoundTrip::default(),
+                stalls: Stalls::default(),
                 heard: None,
                 alive: false,
                 alive_since: Time(0),
@@ -262,6 +267,7 @@ impl Peer {
 
     /// Processes a heartbeat that arrived from the peer.
     pub fn hear(&mut self, heartbeat: Heartbeat, now: Time) {
+        self.stalls.record(now.since(self.quiet_since));
         self.heard = Some(now);
         self.quiet_since = now;
         self.is_full = heartbeat.is_full;

@@ -26,6 +26,7 @@ pub(crate) mod members;
 pub mod memory;
 pub mod orders;
 pub(crate) mod peer_positions;
+mod quorum_sizes;
 pub mod reads;
 mod recalls;
 mod relay;
@@ -34,6 +35,7 @@ mod report;
 pub(crate) mod report_queue;
 mod residency;
 mod steering;
+mod succession;
 mod time;
 pub mod unfinished;
 

@@ -13,6 +13,8 @@
 use net::envelope::Fitness;
 use raft::ids::Time;
 
+use crate::peers::outages::{Links, Outages};
+
 /// The number of recent heartbeats over which the median is taken.
 const HEARTBEATS: usize = 16;
 /// The delay in milliseconds below which a core never counts as slow.
@@ -58,8 +60,9 @@ pub(crate) struct Health {
     ended: (u64, u64),
     /// The time since which writes have been in flight without any of them completing.
     waits_since: Option<Time>,
-    /// The number of peers whose connection keeps failing.
-    unsteady_links: u8,
+    pub(crate) outages: Outages,
+    /// The state of the links, and their number. A node with bad links reports all of them as unsteady.
+    links: (Links, u8),
     /// The health at the last handover of leaderships, and the time until which it is still
     /// reported. `told_ns` is the length of that period.
     told: Option<(Fitness, Time)>,
@@ -86,7 +89,7 @@ impl Health {
         &mut self,
         late_ns: u64,
         is_writing: bool,
-        unsteady_links: usize,
+        (links, peers): (Links, usize),
         now: Time,
     ) {
         self.lateness.take(late_ns);
@@ -103,7 +106,7 @@ impl Health {
         }
         // Stay below the value that is reserved for a node which is shutting down.
         let most = usize::from(Fitness::LEAVING - 1);
-        self.unsteady_links = unsteady_links.min(most) as u8;
+        self.links = (links, peers.min(most) as u8);
         self.told = self.told.filter(|&(_, until)| now < until);
     }
 
@@ -115,12 +118,17 @@ impl Health {
         };
         Fitness {
             delay_ms,
-            unsteady_links: self.unsteady_links,
+            unsteady_links: self.links_from(Links::Lacking),
         }
     }
 
+    /// Returns the number of all links if they are at least this bad, and otherwise 0.
+    fn links_from(&self, bad: Links) -> u8 {
+        if self.links.0 >= bad { self.links.1 } else { 0 }
+    }
+
     /// Returns the health to send with the next heartbeats. It is worse than the measured one after
-    /// a recent handover or during shutdown.
+    /// a recent outage or handover, and during shutdown.
     pub(crate) fn fitness(&self) -> Fitness {
         let measured = self.measured();
         if self.is_leaving {
@@ -133,7 +141,7 @@ impl Health {
         let told = self.told.map_or(Fitness::default(), |(told, _)| told);
         Fitness {
             delay_ms: measured.delay_ms.max(told.delay_ms),
-            unsteady_links: measured.unsteady_links.max(told.unsteady_links),
+            unsteady_links: self.links_from(Links::Doubtful).max(told.unsteady_links),
         }
     }
 
@@ -141,14 +149,20 @@ impl Health {
     /// `is_worse` says whether some peer is much healthier, and is `None` if no peer is reachable.
     ///
     /// The difference has to last for several heartbeats, because the peers' values are a heartbeat
-    /// old and a common cause may affect the nodes one after the other.
+    /// old and a common cause may affect the nodes one after the other. A flapping node cannot wait as
+    /// long, because its links work only briefly.
     pub(crate) fn is_unwell(&mut self, is_worse: Option<bool>) -> bool {
         self.worse_for = match is_worse {
             Some(true) => self.worse_for + 1,
             Some(false) => 0,
             None => self.worse_for,
         };
-        self.worse_for >= HEARTBEATS / 2
+        let needed = if self.links.0 == Links::Flapping {
+            2
+        } else {
+            HEARTBEATS / 2
+        };
+        self.worse_for >= needed
     }
 
     /// Records that the node is shutting down, so that peers transfer no leadership to it.
@@ -173,7 +187,7 @@ impl Health {
 
 /// Returns whether a node has unstable links to more than half of its `peers`, which makes it unfit
 /// to lead.
-const fn lacks_links(of: Fitness, peers: usize) -> bool {
+pub(crate) const fn lacks_links(of: Fitness, peers: usize) -> bool {
     2 * of.unsteady_links as usize > peers
 }
 
@@ -216,7 +230,7 @@ mod tests {
     fn heartbeats(health: &mut Health, now: &mut Time, count: u64, late_ms: u64) {
         for _ in 0..count {
             *now = now.plus(HEARTBEAT_NS);
-            health.heartbeat(late_ms * MILLISECOND, false, 0, *now);
+            health.heartbeat(late_ms * MILLISECOND, false, (Links::Steady, 2), *now);
         }
     }
 
@@ -236,8 +250,8 @@ mod tests {
         for heartbeat in 1..=20 {
             let now = Time(heartbeat * HEARTBEAT_NS);
             late.wrote(200 * MILLISECOND);
-            late.heartbeat(0, true, 0, now);
-            silent.heartbeat(0, true, 0, now);
+            late.heartbeat(0, true, (Links::Steady, 2), now);
+            silent.heartbeat(0, true, (Links::Steady, 2), now);
         }
         assert_eq!(late.fitness(), fitness(200, 0));
         assert_eq!(silent.fitness(), fitness(255, 0));

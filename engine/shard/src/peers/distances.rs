@@ -15,7 +15,7 @@ const SECOND: u64 = 1_000_000_000;
 /// The round-trip time from which a link counts as long, in nanoseconds.
 const LONG_NS: u64 = 2_000_000;
 /// The round-trip time below which two nodes count as being at the same site, in nanoseconds.
-const SITE_NS: u64 = 1_000_000;
+pub(crate) const SITE_NS: u64 = 1_000_000;
 /// The interval at which the peers' round-trip times are requested, in nanoseconds.
 const ASK_NS: u64 = 5 * SECOND;
 /// The time for which a leadership stays on the node to which it was moved, in nanoseconds.
@@ -25,7 +25,7 @@ pub(crate) const REST_NS: u64 = 300 * SECOND;
 const BETTER_NS: u64 = 30 * SECOND;
 /// The margin in nanoseconds within which two commit latencies count as equal. A tenth of the best
 /// latency is used if that is larger.
-const EQUAL_NS: u64 = 500_000;
+pub(crate) const EQUAL_NS: u64 = 500_000;
 
 /// One node's round-trip times to its live peers, in nanoseconds.
 pub(crate) type Trips = BTreeMap<NodeId, u64>;

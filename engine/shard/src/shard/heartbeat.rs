@@ -7,9 +7,11 @@ use wal::Device;
 
 use crate::clock::Clock;
 use crate::metrics::health::is_unwell_beside;
+use crate::mutants::{Mutant, is_planted};
 use crate::peers::Peer;
 use crate::peers::balance::Standing;
 use crate::peers::cluster_time::AgreedClock;
+use crate::peers::outages::Links;
 use crate::shard::Shard;
 use crate::turn::persist::Persisted;
 use crate::turn::{apply, decide};
@@ -17,6 +19,8 @@ use crate::turn::{apply, decide};
 /// The number of heartbeat intervals without a message after which the link to a peer counts as
 /// failed.
 const SILENT_HEARTBEATS: u64 = 4;
+/// The number of heartbeat intervals without a message after which a peer counts towards an outage.
+const OUTAGE_HEARTBEATS: u64 = 3;
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// Returns the time of the next timed event, which is a Raft timer, the heartbeat, or a
@@ -51,6 +55,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     }
 
     fn tick(&mut self, slot: u32, now: Time) {
+        self.rank_as_successor(slot as usize);
         let replica = &mut self.groups.replicas[slot as usize];
         replica.raft.tick(now, &self.cluster.liveness);
         decide::carry(replica, slot, &mut self.turn, now);
@@ -60,21 +65,38 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// after it was due.
     fn examine(&mut self, late: u64, now: Time) {
         let interval = self.setup.heartbeat_interval;
-        let mut unsteady = 0;
+        let (mut peers, mut silent) = (0, 0);
         for peer in self.cluster.peers.iter_mut() {
             // Allow for this core's own delay, because it may not have read what has already
             // arrived.
-            let silent = SILENT_HEARTBEATS * interval + late;
-            let is_silent = peer.heard.is_some_and(|heard| now.since(heard) > silent);
-            if is_silent {
+            let silence = peer
+                .heard
+                .map(|heard| now.since(heard).saturating_sub(late));
+            if silence > Some(SILENT_HEARTBEATS * interval) {
                 peer.failed(now);
             }
-            unsteady += usize::from(peer.is_unsteady(now));
+            let is_heard = silence.is_some_and(|silence| silence <= OUTAGE_HEARTBEATS * interval);
+            peers += 1;
+            silent += usize::from(!is_heard || peer.connection.is_none());
+            let grace = peer.stalls.grace(self.setup.election_timeout, now);
+            if !is_planted(Mutant::JitterIgnored) {
+                self.cluster.liveness.set_grace(peer.node, grace);
+            }
+        }
+        let mut links = self.metrics.health.outages.heartbeat(silent, peers, now);
+        if is_planted(Mutant::JitterIgnored) {
+            let unsteady = self
+                .cluster
+                .peers
+                .iter()
+                .filter(|peer| peer.is_unsteady(now));
+            links = [Links::Steady, Links::Lacking][usize::from(2 * unsteady.count() > peers)];
+        }
+        if self.lacks_sites() {
+            links = links.max(Links::Lacking);
         }
         let is_writing = self.io.wal.stats().writes_in_flight > 0;
-        self.metrics
-            .health
-            .heartbeat(late, is_writing, unsteady, now);
+        (self.metrics.health).heartbeat(late, is_writing, (links, peers), now);
     }
 
     /// Runs the periodic tasks, sends heartbeats to the peers, and checks which peers are alive.

@@ -73,12 +73,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                     peer.closed_at = Some(now);
                     self.turn.notices.tell(Notice::PeerDisconnected(peer.node));
                     peer.failed(now);
-                    for (slot, replica) in (0..).zip(&mut self.groups.replicas) {
-                        if replica.raft.leader() == Some(peer.node) {
-                            replica.raft.peer_closed(peer.node, now);
-                            decide::carry(replica, slot, &mut self.turn, now);
-                        }
-                    }
+                    let node = peer.node;
+                    self.lose_leader(node, now);
                 }
                 None => self.client_closed(connection),
             },

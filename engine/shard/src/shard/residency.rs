@@ -155,7 +155,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     }
 
     /// Returns whether a group's residency forbids this node itself.
-    fn is_outside(&self, replica: &Replica<M>) -> bool {
+    pub(super) fn is_outside(&self, replica: &Replica<M>) -> bool {
         replica.machine.residency().is_some_and(|residency| {
             let (own, encryption) = (&self.cluster.placements.own, &self.cluster.encryption.own);
             !residency.permits_node(&own.site, self.own_address(), encryption.of_disk)
@@ -234,17 +234,25 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         }
     }
 
-    /// Returns whether the group has rules, and two of its voters share a site. A smaller commit quorum
-    /// could then lie at that one site.
-    pub(super) fn shares_a_site(&self, replica: &Replica<M>) -> bool {
-        let (raft, known) = (&replica.raft, &self.cluster.placements);
-        let voters = || {
-            raft.peers()
-                .map(|peer| peer.node)
-                .filter(|node| raft.membership().is_voter(*node))
-        };
-        replica.machine.residency().is_some()
-            && known.count_sites(self.setup.node, voters()) < voters().count()
+    /// Returns whether this node hears fewer sites than a rule demands copies at. As a leader, it could not
+    /// answer the payments that the rule matches.
+    pub(super) fn lacks_sites(&self) -> bool {
+        let (own, known) = (self.setup.node, &self.cluster.placements);
+        if known.own.site.is_empty() {
+            return false;
+        }
+        let rules = self
+            .groups
+            .replicas
+            .iter()
+            .filter_map(|one| one.machine.residency());
+        let heard = self.cluster.peers.iter().filter(|peer| peer.is_up());
+        rules
+            .map(|rules| rules.sites_max())
+            .max()
+            .is_some_and(|demanded| {
+                known.count_sites(own, heard.map(|peer| peer.node).chain([own])) < demanded.into()
+            })
     }
 
     /// Returns one trouble for each forbidden node or store, and one if answers wait for sites.

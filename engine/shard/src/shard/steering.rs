@@ -101,7 +101,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 || is_planted(Mutant::EverybodyFit)
         };
         let is_steady = now.since(self.members.unsteady_at) >= STEADY_NS
-            && !self.shares_a_site(replica)
+            && self.gains_by_smaller_commit(replica)
             && raft
                 .peers()
                 .all(|peer| peer.node == own || peers.is_steady(peer.node, now, STEADY_NS));

@@ -1,11 +1,12 @@
 //! Tests that a node hands over its leaderships when it is unhealthy or stopping.
 
 use net::request::Status;
+use raft::effects::Role;
 use wal::device::memory::Crash;
 
 use shard::notice::Notice;
 
-use crate::tally::ADD;
+use crate::tally::{ADD, SITES};
 use crate::world::{ELECTION_NS, SECOND, World};
 
 /// Returns a cluster of three nodes in which node 1, the preferred leader, leads.
@@ -202,4 +203,60 @@ fn a_follower_whose_connections_end_deposes_nobody() {
         world.run_for(3 * ELECTION_NS);
         assert_eq!((world.leader(0), term(&world)), (Some(1), before));
     }
+}
+
+/// Returns the node that leads with the newest term, whatever the others believe.
+fn newest_leader(world: &World) -> Option<u32> {
+    let raft = |node: &u32| &world.shard(*node).replicas()[0].raft;
+    let leaders = (1..=3).filter(|node| world.is_up(*node) && raft(node).role() == Role::Leader);
+    leaders.max_by_key(|node| raft(node).term())
+}
+
+/// Returns the node that succeeds node 1 after it was killed, and after it was cut off.
+fn successors(sites: [&str; 3]) -> [u32; 2] {
+    [true, false].map(|is_killed| {
+        let mut world = World::new(3, 1);
+        world.place(&sites);
+        world.run_for(3 * SECOND);
+        assert_eq!(world.leader(0), Some(1));
+        match is_killed {
+            true => world.kill(1, Crash::Everything),
+            false => (2..=3).for_each(|other| world.wire.cut(1, other)),
+        }
+        world.run_until(2 * ELECTION_NS, "another node leads", |world| {
+            newest_leader(world) > Some(1)
+        });
+        newest_leader(&world).expect("just seen")
+    })
+}
+
+#[test]
+fn the_successor_is_at_another_site_and_at_a_permitted_one() {
+    assert_eq!(successors(["a", "b", "c"]), [2, 2]);
+    assert_eq!(successors(["a", "a", "c"]), [3, 3]);
+    SITES.set(1);
+    assert_eq!(successors(["a", "abroad", "a"]), [3, 3]);
+}
+
+#[test]
+fn a_leader_that_hears_fewer_sites_than_a_rule_demands_gives_way_to_one_that_hears_enough() {
+    SITES.set(3);
+    let mut world = World::new(3, 1);
+    world.place(&["a", "b", "c"]);
+    world.run_for(3 * SECOND);
+    let before = transfers(&world);
+    (1..=2).for_each(|other| world.wire.cut(3, other));
+    world.run_for(10 * SECOND);
+    assert_eq!(
+        (newest_leader(&world), transfers(&world)),
+        (Some(1), before),
+        "nobody hears enough"
+    );
+    world.wire.heal(3, 2);
+    world.reconnect(3);
+    world.run_for(60 * SECOND);
+    assert_eq!(
+        (newest_leader(&world), transfers(&world)),
+        (Some(2), before + 1)
+    );
 }

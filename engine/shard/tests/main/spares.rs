@@ -11,7 +11,7 @@ use shard::shard::orders::{CORE, ORDER, order_body};
 use wal::device::memory::Crash;
 
 use crate::snapshots::{SMALL, numbers, payload};
-use crate::tally::ADD;
+use crate::tally::{ADD, SITES};
 use crate::world::{ELECTION_NS, SECOND, Terms, World};
 
 const BYTES: usize = 9_000;
@@ -153,10 +153,18 @@ fn a_group_moves_to_nodes_that_never_had_it() {
     settled(&mut world, &new, 150);
 }
 
-#[test]
-fn automatic_quorums_shrink_after_a_quiet_minute_and_grow_when_a_voter_fails() {
+/// Returns five nodes with automatic quorums, of which the last three are this far from the leader, node 1.
+fn automatic(sites: [&str; 5], remoteness_ns: u64) -> World {
     let mut world = World::new(5, 1);
-    let node = world.elect();
+    world.place(&sites);
+    let remoteness = [2_000_000, remoteness_ns, remoteness_ns, remoteness_ns];
+    world
+        .wire
+        .0
+        .borrow_mut()
+        .remoteness
+        .extend((2..).zip(remoteness));
+    world.run_for(3 * SECOND);
     let target = Target {
         number: 1,
         level: 2,
@@ -164,15 +172,45 @@ fn automatic_quorums_shrink_after_a_quiet_minute_and_grow_when_a_voter_fails() {
         sizes: Sizes::Auto,
         ..Target::default()
     };
-    world.run_for(SECOND);
-    world.ask(node, CORE, ORDER, &order_body(1, &target), false);
-    let sizes_after = |world: &mut World, seconds| {
-        world.run_for(seconds * SECOND);
-        let quorum = raft(world, node).membership().quorum();
-        (quorum.election(), quorum.commit())
-    };
+    world.ask(1, CORE, ORDER, &order_body(1, &target), false);
+    world
+}
+
+/// Returns the sizes of the election quorum and of the commit quorum after this time.
+fn sizes_after(world: &mut World, seconds: u64) -> (usize, usize) {
+    world.run_for(seconds * SECOND);
+    let quorum = raft(world, 1).membership().quorum();
+    (quorum.election(), quorum.commit())
+}
+
+const APART: [&str; 5] = ["a", "b", "c", "d", "e"];
+
+#[test]
+fn automatic_quorums_shrink_after_a_quiet_minute_and_grow_when_a_voter_fails() {
+    let mut world = automatic(APART, 5_000_000);
     assert_eq!(sizes_after(&mut world, 50), (3, 3));
     assert_eq!(sizes_after(&mut world, 15), (4, 2));
-    world.kill(node % 5 + 1, Crash::Everything);
+    world.kill(2, Crash::Everything);
     assert_eq!(sizes_after(&mut world, 1), (3, 3));
+}
+
+#[test]
+fn automatic_quorums_are_smaller_only_while_that_is_faster() {
+    let mut world = automatic(APART, 2_000_000);
+    assert_eq!(sizes_after(&mut world, 65), (3, 3));
+    world.wire.0.borrow_mut().remoteness.insert(2, 1_000_000);
+    assert_eq!(sizes_after(&mut world, 5), (4, 2));
+    world.wire.0.borrow_mut().remoteness.insert(2, 2_000_000);
+    assert_eq!(sizes_after(&mut world, 5), (3, 3));
+}
+
+#[test]
+fn automatic_quorums_survive_the_loss_of_a_site_and_obey_the_rules() {
+    let sizes = |sites| sizes_after(&mut automatic(sites, 5_000_000), 65);
+    assert_eq!(sizes(["a", "b", "c", "d", "d"]), (3, 3));
+    assert_eq!(sizes([""; 5]), (4, 2), "the round trips show five sites");
+    SITES.set(1);
+    assert_eq!(sizes(APART), (4, 2));
+    assert_eq!(sizes([""; 5]), (3, 3), "rules count only named sites");
+    assert_eq!(sizes(["a", "b", "c", "d", "abroad"]), (3, 3));
 }

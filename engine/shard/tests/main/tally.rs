@@ -10,6 +10,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use raft::ids::Index;
+use raft::residency::Residency;
 use raft::sender::Sender;
 use raft::state_machine::{
     Admission, BackupMark, ChapterBytes, ChapterWork, Command, Handover, QueryCost, QuerySlice,
@@ -39,6 +40,8 @@ thread_local! {
     static IS_OLDER: Cell<bool> = const { Cell::new(false) };
     /// The number of payloads that may wait in memory for their chapter, or 0 for no limit.
     static WAITING_MAX: Cell<u64> = const { Cell::new(0) };
+    /// The number of sites at which this thread's state machines demand copies, or 0 without rules.
+    pub(crate) static SITES: Cell<u8> = const { Cell::new(0) };
     /// The number of chapters that this thread's state machines handed over during a snapshot.
     pub(crate) static OVERTAKING: Cell<u64> = const { Cell::new(0) };
 }
@@ -160,7 +163,26 @@ fn cut(bytes: &[u8], from: usize, budget: usize, piece: &mut Vec<u8>) -> bool {
     end == bytes.len()
 }
 
+/// The rules forbid only the site "abroad".
+impl Residency for Tally {
+    fn permits_node(&self, site: &str, _: Option<std::net::IpAddr>, _: bool) -> bool {
+        site != "abroad"
+    }
+
+    fn permits_store(&self, _: &str) -> bool {
+        true
+    }
+
+    fn sites_max(&self) -> u8 {
+        SITES.get()
+    }
+}
+
 impl StateMachine for Tally {
+    fn residency(&self) -> Option<&dyn Residency> {
+        (SITES.get() > 0).then_some(self)
+    }
+
     fn admit(&self, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
         match operation {
             ADD if payload.is_empty() => Err(Refusal::MalformedBody),

@@ -17,6 +17,8 @@ pub(crate) struct Net {
     pub(crate) now: u64,
     /// An additional one-way latency for every frame, in nanoseconds.
     pub(crate) distance: u64,
+    /// A further one-way latency for the frames from and to single nodes.
+    pub(crate) remoteness: BTreeMap<u32, u64>,
     queues: BTreeMap<u32, VecDeque<(u64, Event)>>,
     /// For each connection, its owner, the node at the other end, and that node's id for the
     /// connection.
@@ -147,7 +149,8 @@ impl Transport for WireEnd {
             return Err(SendError::Busy);
         }
         let frame = std::mem::take(frame);
-        let at = net.now + DELAY_NS + net.distance;
+        let remoteness = [owner, other].map(|node| net.remoteness.get(&node).copied().unwrap_or(0));
+        let at = net.now + DELAY_NS + net.distance + remoteness[0] + remoteness[1];
         let bulk = Bytes::from(frame.bulk.concat());
         assert_eq!(
             crc32fast::hash(&bulk),

@@ -282,6 +282,13 @@ impl World {
         Ok(())
     }
 
+    /// Names the site of each running node, in the order of their ids.
+    pub(crate) fn place(&mut self, sites: &[&str]) {
+        (1..)
+            .zip(sites)
+            .for_each(|(node, site)| self.shard_mut(node).set_placement(site, None));
+    }
+
     fn connect_all(&mut self, node: u32) {
         let me = Remote::Peer {
             node,

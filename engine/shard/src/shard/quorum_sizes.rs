@@ -1,0 +1,85 @@
+//! Decides whether a group with automatic quorums should commit with fewer copies than a majority.
+//!
+//! A smaller commit quorum needs a larger election quorum, so the group then survives fewer failures. It
+//! is used only if it is measurably faster, and if the group still survives the loss of any one site.
+
+use net::transport::Transport;
+use raft::effects::Role;
+use raft::ids::NodeId;
+use raft::state_machine::StateMachine;
+use raft::target::Sizes;
+use wal::Device;
+
+use crate::group::replica::Replica;
+use crate::peers::distances::{EQUAL_NS, SITE_NS};
+use crate::shard::Shard;
+
+impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
+    /// Returns whether a group that this node leads is better off with its smaller automatic commit quorum.
+    pub(super) fn gains_by_smaller_commit(&self, replica: &Replica<M>) -> bool {
+        let membership = replica.raft.membership();
+        let target = membership
+            .target()
+            .filter(|target| target.sizes == Sizes::Auto);
+        let Some(target) = target.filter(|_| replica.raft.role() == Role::Leader) else {
+            return false;
+        };
+        let (Ok(smaller), Ok(usual)) = (target.quorum(true), target.quorum(false)) else {
+            return false;
+        };
+        let copies = target
+            .voters
+            .iter()
+            .map(|node| self.copy_ns(replica, *node));
+        let Some(mut copies) = copies.collect::<Option<Vec<u64>>>() else {
+            return false;
+        };
+        copies.sort_unstable();
+        let [faster, slower] = [smaller, usual].map(|quorum| copies[quorum.commit() - 1]);
+        // A quorum that is already smaller needs only half the gain (hysteresis).
+        let margin = (slower / 10).max(EQUAL_NS) >> u8::from(membership.quorum() == smaller);
+        slower - faster >= margin && self.largest_site(replica, &target.voters) < smaller.commit()
+    }
+
+    /// Returns the measured time in which a voter acknowledges an entry, or `None` if that is unknown or
+    /// the rules forbid the voter a copy.
+    fn copy_ns(&self, replica: &Replica<M>, node: NodeId) -> Option<u64> {
+        if node == self.setup.node {
+            return Some(0);
+        }
+        let peer = self.cluster.peers.get(node)?;
+        let trip = peer
+            .round_trip()
+            .filter(|_| self.cluster.permits_peer(&replica.machine, node))?;
+        Some(trip + u64::from(peer.fitness.delay_ms) * 1_000_000)
+    }
+
+    /// Returns the most voters that share a site. Nodes that name no site share one if the round trip between
+    /// them is short, or if the group has rules, which count only named sites.
+    fn largest_site(&self, replica: &Replica<M>, voters: &[NodeId]) -> usize {
+        let (own, cluster) = (self.setup.node, &self.cluster);
+        let site = |node| {
+            cluster
+                .placements
+                .site_of(own, node)
+                .filter(|site| !site.is_empty())
+        };
+        let trip = |one: NodeId, other: NodeId| match one == own {
+            true => cluster.peers.get(other)?.round_trip(),
+            false => cluster
+                .balance
+                .distances
+                .trips
+                .get(&one)?
+                .get(&other)
+                .copied(),
+        };
+        let share = |one: NodeId, other: NodeId| match site(one).zip(site(other)) {
+            Some((one, other)) => one == other,
+            None if one == other || replica.machine.residency().is_some() => true,
+            None => trip(one, other).is_some_and(|trip| trip < SITE_NS),
+        };
+        let size = |one: &NodeId| voters.iter().filter(|other| share(*one, **other)).count();
+        voters.iter().map(size).max().unwrap_or(0)
+    }
+}
