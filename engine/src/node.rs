@@ -33,8 +33,8 @@ use crate::runtime::cpus::{self, claims::Claims};
 use crate::runtime::descriptors;
 use crate::runtime::driver::gateway_channel::GatewayChannel;
 use crate::runtime::driver::{Build, CoreConfig};
-use crate::service::gateway::Gateway;
 use crate::service::gateway::counters::Counters;
+use crate::service::gateway::{Gateway, Reach};
 use crate::storage::folder::Folder;
 use crate::telemetry::backup::BackupAge;
 use crate::telemetry::notices::{NoticeWriter, Notices, Severity};
@@ -66,6 +66,7 @@ impl Node {
             backup: None,
             old_history: Default::default(),
             location: String::new(),
+            stale_reads_ms: None,
         }
     }
 
@@ -102,6 +103,7 @@ impl Node {
             security: Security::default(),
             counters: Arc::default(),
             backup: None,
+            stale_reads_ms: None,
             writer,
         };
         start.begin(|folder, _, core| build(folder, core))
@@ -174,6 +176,7 @@ struct Start<'a> {
     security: Security,
     counters: Arc<Counters>,
     backup: Option<BackupAge>,
+    stale_reads_ms: Option<u32>,
     writer: NoticeWriter,
 }
 
@@ -189,6 +192,7 @@ impl Start<'_> {
             security,
             counters,
             backup,
+            stale_reads_ms,
             writer,
         } = self;
         descriptors::raise_limit();
@@ -227,8 +231,16 @@ impl Start<'_> {
         let cores = Cores::start(options.io, configs.collect())?;
         let gateway = options.tigerbeetle.as_ref().map(|gateway| {
             let (stopper, layout) = (cores.stopper(), (layout, Some(lookup)));
+            let abroad = plan.abroad;
             Gateway::open_among(
-                (gateway, plan.of_gateway, plan.abroad),
+                (
+                    gateway,
+                    plan.of_gateway,
+                    Reach {
+                        abroad,
+                        stale_reads_ms,
+                    },
+                ),
                 layout,
                 node,
                 awake_ns,

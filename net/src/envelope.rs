@@ -48,8 +48,8 @@ pub struct Fitness {
     /// The delay of the core's event loop or the latency of its durable writes, whichever is
     /// longer, in milliseconds. It saturates at 255.
     pub delay_ms: u8,
-    /// The number of peers to which the core's connection fails repeatedly, or [`Fitness::LEAVING`]
-    /// if the node is about to stop.
+    /// The number of peers to which the core's links are too bad for a leader, or
+    /// [`Fitness::LEAVING`] if the node is about to stop.
     pub unsteady_links: u8,
 }
 

@@ -3,6 +3,8 @@
 
 mod maps;
 mod plans;
+mod shortcuts;
+mod stale_reads;
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

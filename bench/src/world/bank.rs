@@ -29,8 +29,6 @@ pub(crate) struct Placed {
     /// True if the first node must lead, as a plan assumes. Otherwise the first election decides.
     pub(crate) pins_leader: bool,
     pub(crate) decides: bool,
-    /// The decision clusters that a region asks, in this order. Without any, it asks the nearest.
-    pub(crate) deciders: Vec<String>,
 }
 
 /// One cluster, which is a region or a decision cluster.
@@ -40,7 +38,6 @@ pub(crate) struct Region {
     /// The number with which the cluster was founded. Its ledger and its accounts derive from it.
     pub(crate) cluster: u64,
     pub(crate) decides: bool,
-    deciders: Vec<String>,
     /// The site of each node. The first node is normally the leader.
     pub(crate) sites: Vec<usize>,
     /// The address of each node's gateway.
@@ -296,9 +293,6 @@ impl Bank {
                 map += "decides = true\n";
                 continue;
             }
-            if !region.deciders.is_empty() {
-                map += &format!("deciders = {:?}\n", region.deciders);
-            }
             let others = self
                 .regions
                 .iter()
@@ -326,7 +320,6 @@ pub(crate) fn place(options: &WorldOptions, atlas: &Atlas) -> Result<Vec<Placed>
         sites,
         pins_leader: false,
         decides,
-        deciders: Vec::new(),
     };
     let mut placed = Vec::new();
     for name in &options.regions {
@@ -358,7 +351,6 @@ fn regions(
             name,
             sites,
             decides,
-            deciders,
             ..
         },
     ): (u64, Placed)| {
@@ -375,7 +367,6 @@ fn regions(
             name,
             cluster,
             decides,
-            deciders,
             gateways: free_addresses(sites.len())?,
             peerings: free_addresses(sites.len())?,
             sites,

@@ -26,6 +26,8 @@ const REMOTE_SESSIONS: u64 = 24;
 const BATCH_MAX: usize = 2_000;
 /// The interval at which a waiting thread checks whether the run was stopped.
 const POLL: Duration = Duration::from_millis(50);
+/// The time in which the nodes measure each other and choose their routes over the decision clusters.
+const SURVEY_NS: u64 = 6_000_000_000;
 /// The lowest id of the cross-region payments that are made before the load, to open connections
 /// and find the leaders.
 const FIRST: u128 = 1 << 96;
@@ -82,6 +84,9 @@ pub(crate) fn run(
             .iter()
             .flat_map(|from| payees(*from).map(|to| (*from, *to))),
     );
+    if !pairs.is_empty() && keepers.len() < bank.regions.len() {
+        wait(bank, clock, clock.now() + SURVEY_NS)?;
+    }
     in_parallel(&pairs, |(from, to)| meet(bank, *from, *to))?;
     let loads = in_parallel(&keepers, |from| sessions(options, bank, *from, &keepers))?;
     let loads = Vec::from_iter(loads.into_iter().flatten());

@@ -68,21 +68,10 @@ pub(super) fn read(path: &Path, atlas: &Atlas) -> Result<(Plan, Vec<Placed>), Be
             .iter()
             .map(site)
             .collect::<Result<_, _>>()?;
-        let is_decider = |name: &String| {
-            plan.clusters
-                .iter()
-                .any(|one| one.decides && one.name == *name)
-        };
-        if sites.is_empty()
-            || net::tls::name::Label::new(&cluster.name).is_none()
-            || !cluster.deciders.iter().all(is_decider)
-        {
+        if sites.is_empty() || net::tls::name::Label::new(&cluster.name).is_none() {
             return Err(unfit(
                 path,
-                format_args!(
-                    "cluster {:?} has a wrong name, no site or an unknown decider",
-                    cluster.name
-                ),
+                format_args!("cluster {:?} has a wrong name or no site", cluster.name),
             ));
         }
         all.push(Placed {
@@ -90,7 +79,6 @@ pub(super) fn read(path: &Path, atlas: &Atlas) -> Result<(Plan, Vec<Placed>), Be
             sites,
             pins_leader: true,
             decides: cluster.decides,
-            deciders: cluster.deciders.clone(),
         });
     }
     all.sort_by_key(|cluster| cluster.decides);

@@ -40,6 +40,7 @@ pub struct NodeBuilder {
     pub(crate) backup: Option<BackupAge>,
     pub(crate) old_history: OldHistoryOptions,
     pub(super) location: String,
+    pub(crate) stale_reads_ms: Option<u32>,
 }
 
 impl NodeBuilder {
@@ -125,6 +126,7 @@ impl NodeBuilder {
             security,
             counters: Arc::clone(&counters),
             backup,
+            stale_reads_ms: all.stale_reads_ms,
             writer,
         };
         let node = start.begin(|folder, (lookup, addresses, report), core| Host {

@@ -89,6 +89,14 @@ impl ServerBuilder {
         self
     }
 
+    /// Lets the gateway answer reads from this node's own replicas. A read may then miss the writes that
+    /// other clients have made within this bound. With `None`, every read is linearizable.
+    pub fn stale_reads(mut self, bound: impl Into<Option<Duration>>) -> Self {
+        let millis = |bound: Duration| u32::try_from(bound.as_millis()).unwrap_or(u32::MAX);
+        self.node.stale_reads_ms = bound.into().map(millis);
+        self
+    }
+
     /// Declares that the disk is new, or accepts the loss of halted groups. The declaration holds
     /// for the first start only, and not for files that are lost while the server runs.
     pub fn losses(mut self, losses: Losses) -> Self {

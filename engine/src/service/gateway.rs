@@ -77,6 +77,14 @@ pub(crate) struct GatewaySecurity {
     pub(crate) users: Option<LocalUsers>,
 }
 
+/// The places beyond the groups' leaders at which a gateway executes requests.
+#[derive(Debug, Default)]
+pub(crate) struct Reach {
+    pub(crate) abroad: Option<Abroad>,
+    /// The bound on the staleness of reads, if the own node may answer them.
+    pub(crate) stale_reads_ms: Option<u32>,
+}
+
 /// A running gateway. Dropping it stops the gateway and joins its thread.
 #[derive(Debug)]
 pub struct Gateway {
@@ -105,7 +113,7 @@ impl Gateway {
         let layout = (layout, None);
         options.check()?;
         Self::open_among(
-            (options, GatewaySecurity::default(), None),
+            (options, GatewaySecurity::default(), Reach::default()),
             layout,
             node,
             awake_ns,
@@ -118,7 +126,7 @@ impl Gateway {
     /// Starts the gateway like `open`, optionally with TLS, other regions, and lookups of host
     /// names. The caller has already checked that the gateway may listen at its address.
     pub(crate) fn open_among(
-        (options, security, abroad): (&GatewayOptions, GatewaySecurity, Option<Abroad>),
+        (options, security, reach): (&GatewayOptions, GatewaySecurity, Reach),
         (layout, lookup): (&Layout, Option<Lookup>),
         node: NodeId,
         awake_ns: u64,
@@ -146,7 +154,7 @@ impl Gateway {
         let gateway = serve::EventLoop::new(
             poll,
             listener,
-            (layout, place, abroad),
+            (layout, place, reach),
             channels,
             awake_ns,
             &counters,

@@ -4,7 +4,7 @@
 //! abroad         a gateway's view of the remote regions: their ledgers and addresses
 //! bank           the view of all regions that a node offers to its operators
 //! map_file       takes a changed file as the new map, unless that would do harm
-//! survey         asks all regions for their reports, and finds troubles and the nearest decider
+//! survey         asks all regions for their reports, and finds troubles and the fastest routes
 //! host_name      resolves the host names of peering ports in the background
 //! peering_port   accepts requests of other regions, by the rules in `transaction::border`
 //! foreign        sends requests to other regions, one at a time, for the resolver
@@ -34,6 +34,7 @@ use net::tls::stream::Reception;
 use raft::ids::NodeId;
 use transaction::regions::{MAP_BYTES_MAX, Regions};
 use transaction::resolver::Home;
+use transaction::routes::Routes;
 
 use crate::config::Layout;
 use crate::config::error::EngineError;
@@ -59,7 +60,7 @@ pub struct Region {
 
 #[derive(Debug)]
 struct Shared {
-    /// The number of changes to the map and to the order of the deciders so far.
+    /// The number of changes to the map, the order of the deciders and the routes so far.
     changes: AtomicU64,
     findings: Mutex<Findings>,
 }
@@ -70,6 +71,8 @@ pub(crate) struct Findings {
     map: Arc<Regions>,
     /// The clusters that decide this region's payments, best first, once the survey has ordered them.
     deciders: Option<Vec<u64>>,
+    /// The fastest route to each region, as far as the survey has measured it.
+    routes: Routes,
     /// The troubles that the watch, the map's file and the survey have found, by their [`Source`].
     troubles: [Vec<Trouble>; 3],
     /// The node's report about itself, of which each thread fills in what it knows.
@@ -101,6 +104,7 @@ impl Region {
         let findings = Findings {
             map: Arc::clone(&map),
             deciders: None,
+            routes: Routes::new(),
             troubles: Default::default(),
             own: NodeReport::default(),
             awaited: BTreeSet::new(),
@@ -121,7 +125,7 @@ impl Region {
         })
     }
 
-    /// Takes the map that is in force. Returns whether it, or the order of the deciders, has changed
+    /// Takes the map that is in force. Returns whether it, the order of the deciders or a route has changed
     /// since the last call.
     pub(crate) fn refresh(&mut self) -> bool {
         let changes = self.shared.changes.load(Ordering::Acquire);
@@ -141,7 +145,7 @@ impl Region {
         region
     }
 
-    /// Changes the map or the order of the deciders for all threads.
+    /// Changes the map, the order of the deciders or the routes for all threads.
     fn change(&self, change: impl FnOnce(&mut Findings)) {
         change(&mut self.findings());
         self.shared.changes.fetch_add(1, Ordering::Release);

@@ -10,6 +10,7 @@ use crate::border::{Border, passed, reply};
 use crate::carrier::{Across, Carrier, Chain};
 use crate::regions::Regions;
 use crate::resolver::{Home, Resolver};
+use crate::votes::{self, BallotBox};
 use crate::{Ask, address};
 
 /// The only account of the first region that the second may debit.
@@ -30,6 +31,7 @@ const MAP: &str = r#"region = [
 pub fn check(bytes: &[u8]) -> usize {
     carry(bytes);
     resolve(bytes);
+    vote(bytes);
     let regions = &Regions::parse(MAP.as_bytes()).expect("the map is valid");
     let mut transfers = 0;
     for (own, operation) in [(0, RESERVE), (0, RESOLVE), (2, RESERVE), (2, RESOLVE)] {
@@ -99,6 +101,22 @@ fn carry(bytes: &[u8]) {
             }
         }
     }
+}
+
+/// Offers the bytes to a decision cluster's ballot box as votes, and as a request that waits for votes.
+fn vote(bytes: &[u8]) {
+    let mut ballots = BallotBox::default();
+    for vote in votes::cast(address::of(1, 0), RESERVE, bytes, bytes) {
+        assert!(ballots.count(1, vote.operation, &vote.body, 0));
+    }
+    ballots.count(2, RESOLVE, bytes, 0);
+    let is_held = ballots.hold((), RESOLVE, bytes, 0);
+    let released = ballots.release(u64::MAX);
+    assert_eq!(
+        released.len(),
+        usize::from(is_held),
+        "nothing waits for ever"
+    );
 }
 
 fn resolve(mut bytes: &[u8]) {

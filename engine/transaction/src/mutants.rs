@@ -56,6 +56,14 @@ pub enum Mutant {
     IntentsNotRenewed,
     /// Two regions that wait for each other begin their next attempts without a pause.
     RegionsRestartTogether,
+    /// A decision cluster posts a payment whose payee has not voted in time.
+    MissingVoteIsYes,
+    /// A payee's region votes for a payment although one of its transfers breaks a rule.
+    ObjectionVotesYes,
+    /// A payment takes the shortcut although its gate may still withdraw it.
+    ShortcutUndelegated,
+    /// A running node takes a map that gives a ledger to another region.
+    LedgerMayMove,
 }
 
 #[cfg(feature = "mutants")]

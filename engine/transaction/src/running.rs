@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! Reserve --> ReserveAbroad --> Gate --> Decide --> Follow --> Done
+//! Reserve --> Delegate --> ReserveAbroad ---------> Follow --> Done     (the shortcut)
 //! ```
 //!
 //! The *gate* is the chain's first group in the client's region. A chain with intents (level 5)
@@ -15,6 +16,7 @@
 
 mod order;
 mod questions;
+mod shortcut;
 
 use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transaction::{Answer, CONCEALED, HELD, State};
@@ -58,7 +60,9 @@ pub(crate) fn is_confidential(status: u32) -> bool {
 pub(crate) enum Step {
     /// The groups of the client's region reserve their events.
     Reserve,
-    /// The groups of remote regions reserve their events.
+    /// On the shortcut, the gate delegates the transaction before the remote regions are asked.
+    Delegate,
+    /// The groups of remote regions reserve their events. On the shortcut, the decider decides too.
     ReserveAbroad,
     /// The gate delegates the transaction to its decider, or withdraws it.
     Gate,
@@ -97,6 +101,8 @@ pub(crate) struct Running {
     is_redirected: bool,
     /// True if the decider did not respond to the request to decide.
     is_decider_silent: bool,
+    /// True while the attempt is on the shortcut.
+    takes_shortcut: bool,
     step: Step,
     /// The reason for aborting the chain, or `None` while it can still be posted.
     broken: Option<Reason>,
@@ -134,6 +140,7 @@ impl Running {
             decider: gate,
             is_redirected: false,
             is_decider_silent: false,
+            takes_shortcut: false,
             step: Step::Reserve,
             broken: None,
             busy: 0,
@@ -203,7 +210,9 @@ impl Running {
                 // answer.
                 Step::ReserveAbroad => self.unheard(at, &mut Vec::new()),
                 // The group has lost its data, including the reservation, so it can no longer post.
-                Step::Gate | Step::Decide => drop(self.broken.get_or_insert((0, GIVEN_UP))),
+                Step::Delegate | Step::Gate | Step::Decide => {
+                    self.broken.get_or_insert((0, GIVEN_UP));
+                }
                 Step::Follow => part.is_left = true,
                 Step::Reserve | Step::Done => {}
             }
@@ -271,7 +280,8 @@ impl Running {
     pub(crate) fn advance(&mut self) {
         let next = match self.step {
             Step::Reserve => self.after_home(),
-            Step::ReserveAbroad => self.after_abroad(),
+            Step::Delegate => self.after_delegating(),
+            Step::ReserveAbroad => self.after_vote().or_else(|| self.after_abroad()),
             Step::Gate => self.after_gate(),
             Step::Decide => self.outcome_at(self.decider).or_else(|| {
                 // If this coordinator cannot reach the decider, a resolver that can may already
@@ -285,7 +295,7 @@ impl Running {
     }
 
     fn enter(&mut self, step: Step) {
-        if step == Step::Gate {
+        if matches!(step, Step::Delegate | Step::Gate) {
             // Discard the gate's earlier answer, because only a new one proves that it has
             // processed the delegation or withdrawal.
             self.parts[self.gate].answer = None;
@@ -295,6 +305,7 @@ impl Running {
             let mut followed = self.parts.iter().filter(|part| part.is_followed());
             if followed.all(Part::has_ended) || is_planted(Mutant::FollowForgotten) {
                 self.step = Step::Done;
+                self.adopt_cause_from_gate();
             }
         }
     }
@@ -324,7 +335,7 @@ impl Running {
         if self.across.is_some() && self.broken.is_none() && self.at_home().all(Part::is_reserved) {
             // The counters restart, because remote regions have separate retry limits.
             (self.busy, self.held_rounds) = (0, 0);
-            return Some(Step::ReserveAbroad);
+            return Some(self.first_step_abroad());
         }
         Some(self.after_reserving())
     }
@@ -464,10 +475,7 @@ impl Running {
     fn failure(&self) -> Option<Reason> {
         // An attempt that gives way has not heard all groups, so its first objection is unknown.
         let restart = self.broken.filter(|(_, status)| *status == RESTARTED);
-        let intents = self.parts.iter().filter(|_| self.order.is_some());
-        let objections = intents.filter_map(Part::objection);
-        let objection = objections.chain(self.open_end()).min();
-        let objection = objection.map(|found| {
+        let objection = self.objection().map(|found| {
             if self.is_trial() {
                 (0, RESTARTED)
             } else {
@@ -475,6 +483,15 @@ impl Running {
             }
         });
         self.reason().or(restart).or(objection).or(self.broken)
+    }
+
+    /// Returns the earliest event to which an intent objects, with its status.
+    fn objection(&self) -> Option<Reason> {
+        let intents = self.parts.iter().filter(|_| self.order.is_some());
+        intents
+            .filter_map(Part::objection)
+            .chain(self.open_end())
+            .min()
     }
 
     /// Returns the earliest event that a group reported as the cause of a refusal or a void, with
@@ -494,10 +511,14 @@ impl Running {
                 State::Void => Some((event, part.status())),
                 _ => None,
             };
-            // A concealed cause is known at home, so it counts only if no other group has reported one.
+            // A concealed cause counts only if no other group has reported one.
             Some((answer.status == CONCEALED, reason?))
         });
-        let (_, (event, status)) = reasons.min()?;
+        let (is_concealed, (event, status)) = reasons.min()?;
+        if is_concealed && self.is_voided_by_vote() && !self.parts[self.gate].has_outcome() {
+            // Only the payee knows the cause. If it has not told it, the next attempt asks again.
+            return self.objection().or(Some((0, RESTARTED)));
+        }
         Some((event.min(self.events.len() - 1), status))
     }
 

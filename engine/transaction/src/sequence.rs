@@ -21,6 +21,7 @@ use crate::carrier::Chain;
 use crate::mutants::{Mutant, is_planted};
 use crate::resolver::PATIENCE_NS;
 use crate::round::{Round, overflows, put};
+use crate::routes::Routes;
 use crate::running::{Order, Running, Step};
 use crate::{Ask, Garbled, address, numbers};
 
@@ -124,6 +125,8 @@ pub struct Sequence {
     yielding: Vec<usize>,
     /// The index after the last chain that was ever asked about.
     begun: usize,
+    /// True if attempts that begin now take the shortcut.
+    takes_shortcut: bool,
     round: Round,
     news: Vec<Ask>,
 }
@@ -157,9 +160,28 @@ impl Sequence {
             renewed_at: None,
             yielding: Vec::new(),
             begun: 0,
+            takes_shortcut: false,
             round,
             news: Vec::new(),
         }
+    }
+
+    /// Makes the chains take their payee's route, if all of them pay the same remote group and no other.
+    /// Only then does one group see all remote parts, and keep their order without the coordinator.
+    ///
+    /// The caller must send the [notifications](Self::take_news) of a round before its requests.
+    #[must_use]
+    pub fn by_routes(mut self, routes: &Routes) -> Self {
+        let payee = self.chains.first().and_then(Running::payee);
+        let payee = payee.filter(|_| self.chains.iter().all(|chain| chain.payee() == payee));
+        let deciders = &mut self.round.deciders;
+        if let Some(route) = payee.and_then(|payee| routes.get(&address::cluster(payee)))
+            && let Some(place) = deciders.iter().position(|one| *one == route.decider)
+        {
+            deciders[..=place].rotate_right(1);
+            self.takes_shortcut = route.is_shortcut;
+        }
+        self
     }
 
     /// Returns the requests of the next round, which the caller sends after [`Self::pause_ns`]. The
@@ -181,7 +203,7 @@ impl Sequence {
             let chain = &mut self.chains[at];
             let mut questions = Vec::new();
             if chain.step() == step {
-                chain.begin(&self.round.deciders);
+                chain.begin(&self.round.deciders, self.takes_shortcut);
                 // Another coordinator may have decided a chain that this one asks to yield.
                 let yields = !self.yielding.is_empty();
                 let is_behind = |group| yields || behind.contains(&in_full(group));
@@ -193,7 +215,7 @@ impl Sequence {
             }
             let is_asked = |part| questions.iter().any(|one| one.part == part);
             let groups: Vec<u64> = match step {
-                Step::Reserve | Step::ReserveAbroad => {
+                Step::Reserve | Step::Delegate | Step::ReserveAbroad => {
                     questions.iter().map(|one| one.group).collect()
                 }
                 // Only a deciding group that is asked in its turn ends its part in this round.
@@ -209,6 +231,9 @@ impl Sequence {
             }
             for question in &questions {
                 self.round.ask(at, question, &mut asks);
+            }
+            if let Some(opening) = chain.opening().filter(|_| !questions.is_empty()) {
+                put(&opening, &mut self.news);
             }
             self.begun = self.begun.max(at + 1);
         }
@@ -283,7 +308,15 @@ impl Sequence {
         };
         self.round.pause_ns = self.round.pause_ns.max(self.chains[at].backoff_ns());
         self.chains[at] = next;
+        // A later chain could otherwise be posted while this one is still on its way.
+        self.leave_shortcut();
         true
+    }
+
+    fn leave_shortcut(&mut self) {
+        if std::mem::take(&mut self.takes_shortcut) {
+            self.chains.iter_mut().for_each(Running::leave_shortcut);
+        }
     }
 
     /// Renews the open intents, if that is due.
@@ -292,6 +325,8 @@ impl Sequence {
         let renewed_at = self.renewed_at.get_or_insert(now);
         if now - *renewed_at >= RENEWAL_NS && !is_planted(Mutant::IntentsNotRenewed) {
             *renewed_at = now;
+            // The route is as old as the request, so its decider may have failed meanwhile.
+            self.leave_shortcut();
             for question in self.chains[self.first..].iter().flat_map(Running::renewals) {
                 put(&question, &mut self.news);
             }
@@ -306,6 +341,10 @@ impl Sequence {
     /// match its request.
     pub fn answered<B: AsRef<[u8]>>(&mut self, answers: &[B]) -> Result<(), Garbled> {
         let mut ended = self.round.answered(&mut self.chains, answers)?;
+        // Later chains must not be handed to a decider that may be down.
+        if answers.iter().any(|answer| answer.as_ref().is_empty()) {
+            self.leave_shortcut();
+        }
         ended.retain(|at| self.chains[*at].is_done());
         if self.is_trial && !ended.is_empty() && !self.chains[0].is_posted() {
             self.chains = self.members.iter().map(Member::running).collect();
@@ -334,8 +373,8 @@ impl Sequence {
         Ok(())
     }
 
-    /// Returns the notifications that report outcomes to remote regions or renew local intents. Send
-    /// them after each round, without waiting for the answers.
+    /// Returns the notifications that report outcomes to remote regions, renew local intents, or let a
+    /// decider reserve. Send them after each call of `asks`, without waiting for the answers.
     pub fn take_news(&mut self) -> Vec<Ask> {
         std::mem::take(&mut self.news)
     }

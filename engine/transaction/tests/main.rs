@@ -13,6 +13,7 @@ mod reconciling;
 mod restored_bank;
 mod retries;
 mod sequences;
+mod shortcuts;
 mod world;
 
 use ledger::mutants as books;

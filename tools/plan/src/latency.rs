@@ -82,14 +82,19 @@ impl Distances {
     /// Returns the time until a payment abroad is answered.
     ///
     /// The payer's region reserves, and then the payee's does. Without a decision cluster, the payer's
-    /// region then posts. A decision cluster reserves at the same time as the payee's region, is handed
-    /// the payment by a commit at home, and decides before the payer's region posts.
+    /// region then posts. A decision cluster is handed the payment by one more commit at home. On the long
+    /// path it reserves at the same time as the payee's region, and decides in a second visit. On the
+    /// shortcut it hears from the payee's region, decides, and answers the payer's.
     pub(crate) fn payment(&self, payer: Leader, payee: Leader, decider: Option<Leader>) -> u64 {
         let visit = |other: Leader| self.round_trip(payer.site, other.site) + other.commit_us;
         match decider {
             None => 2 * payer.commit_us + visit(payee),
             Some(decider) => {
-                3 * payer.commit_us + visit(payee).max(visit(decider)) + visit(decider)
+                let long = visit(payee).max(visit(decider)) + visit(decider);
+                let trips =
+                    visit(payee) + visit(decider) + self.round_trip(payee.site, decider.site);
+                let short = (trips + payee.commit_us + decider.commit_us) / 2;
+                3 * payer.commit_us + long.min(short)
             }
         }
     }

@@ -40,8 +40,6 @@ pub struct Cluster {
     pub planned: Placement,
     /// The reason why no placement survives the loss. The planned one is then only the fastest.
     pub obstacle: Option<String>,
-    /// The decision clusters that a region is to ask, best first.
-    pub deciders: Vec<String>,
     /// The commands that lead from the present placement to the planned one.
     pub commands: Vec<String>,
 }

@@ -21,7 +21,7 @@ pub struct Cluster {
     pub permitted: Vec<usize>,
     /// The number of replicas that a region is to have, each at a site of its own.
     pub replicas: usize,
-    /// The name of the decision cluster that a running region asks.
+    /// The name of the decision cluster that a running region asks first, or `None` if it decides itself.
     pub decider: Option<String>,
 }
 

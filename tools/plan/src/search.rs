@@ -29,8 +29,8 @@ pub(crate) fn around(
     (placement.len() == replicas).then_some(placement)
 }
 
-/// Returns the `count` candidates for which the sum of each region's lowest cost is least. `costs` has
-/// each candidate's cost for each region.
+/// Returns the `count` candidates for which the sum of each pair's lowest cost is least. `costs` has
+/// each candidate's cost for each pair of regions.
 ///
 /// It is a branch and bound. A branch ends if it could not win even with all the candidates that are left.
 pub(crate) fn best_subset(costs: &[Vec<u64>], count: usize) -> Vec<usize> {
@@ -57,7 +57,7 @@ fn lower<'a>(one: &'a [u64], other: &'a [u64]) -> impl Iterator<Item = u64> + 'a
 
 struct Subsets<'a> {
     costs: &'a [Vec<u64>],
-    /// Each region's lowest cost among the candidates from each index on.
+    /// Each pair's lowest cost among the candidates from each index on.
     lowest_from: Vec<Vec<u64>>,
     count: usize,
     chosen: Vec<usize>,

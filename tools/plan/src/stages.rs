@@ -32,29 +32,14 @@ pub fn plan(world: &World, request: &Request) -> Result<Plan, PlanError> {
     let regions = regions.collect::<Result<Vec<Placed>, _>>()?;
     let leaders = planner.leaders(&regions);
     let deciders = planner.place_deciders(&leaders)?;
-    let of_deciders = planner.leaders(&deciders);
-    let orders = Vec::from_iter(
-        (0..regions.len()).map(|payer| planner.order(&leaders, payer, &of_deciders)),
-    );
-    let asked = Vec::from_iter(
-        orders
-            .iter()
-            .map(|order| order.first().map(|first| of_deciders[*first])),
-    );
+    let asked = vec![planner.leaders(&deciders); regions.len()];
     let mut plan = Plan {
         not_measured: planner.not_measured(&regions, &deciders)?,
         abroad_now: planner.abroad_now(),
         ..Plan::default()
     };
     (plan.pairs, plan.abroad) = planner.predict(&leaders, &asked);
-    for (region, order) in regions.iter().zip(orders) {
-        let mut cluster = planner.describe(region, false);
-        cluster.deciders = order
-            .into_iter()
-            .map(|at| deciders[at].0.name.clone())
-            .collect();
-        plan.clusters.push(cluster);
-    }
+    plan.clusters = Vec::from_iter(regions.iter().map(|region| planner.describe(region, false)));
     plan.clusters.extend(
         deciders
             .iter()
@@ -82,6 +67,11 @@ fn present(cluster: &Cluster) -> Vec<usize> {
 /// Returns whether the present cost is less than a tenth above the best, which is not worth a move.
 const fn is_close(present: u64, best: u64) -> bool {
     best > present - present / 10
+}
+
+/// Returns every payer with every payee, including itself.
+fn pairs(regions: usize) -> impl Iterator<Item = (usize, usize)> {
+    (0..regions).flat_map(move |payer| (0..regions).map(move |payee| (payer, payee)))
 }
 
 fn millis(micros: u64) -> f64 {
@@ -157,23 +147,18 @@ impl Planner<'_> {
         given.map_or(1, |weight| (*weight).clamp(1, WEIGHT_MAX))
     }
 
-    /// Returns the weighted sum of the latencies of one region's payments abroad.
-    fn cost(&self, leaders: &[Leader], payer: usize, decider: Leader) -> u64 {
-        let payees = (0..leaders.len()).filter(|payee| *payee != payer);
-        let latency = |payee: usize| {
-            self.distances
-                .payment(leaders[payer], leaders[payee], Some(decider))
+    /// Returns the weighted latency of each pair of regions under one decider.
+    fn costs(&self, leaders: &[Leader], decider: Leader) -> Vec<u64> {
+        let cost = |(payer, payee): (usize, usize)| {
+            let latency = self
+                .distances
+                .payment(leaders[payer], leaders[payee], Some(decider));
+            self.weight(payer, payee) * latency
         };
-        payees
-            .map(|payee| self.weight(payer, payee) * latency(payee))
-            .sum()
-    }
-
-    /// Returns the indexes of the deciders, the best for this payer first.
-    fn order(&self, leaders: &[Leader], payer: usize, deciders: &[Leader]) -> Vec<usize> {
-        let mut order = Vec::from_iter(0..deciders.len());
-        order.sort_by_key(|at| self.cost(leaders, payer, deciders[*at]));
-        order
+        pairs(leaders.len())
+            .filter(|(payer, payee)| payer != payee)
+            .map(cost)
+            .collect()
     }
 
     fn place_deciders(&self, leaders: &[Leader]) -> Result<Vec<Placed>, PlanError> {
@@ -199,10 +184,8 @@ impl Planner<'_> {
             )
         };
         let candidates = Vec::from_iter(sites.iter().filter_map(best_of));
-        let costs_of = |placement: &Vec<usize>| {
-            let decider = self.distances.leader(placement);
-            Vec::from_iter((0..leaders.len()).map(|payer| self.cost(leaders, payer, decider)))
-        };
+        let costs_of =
+            |placement: &Vec<usize>| self.costs(leaders, self.distances.leader(placement));
         let chosen = best_subset(&Vec::from_iter(candidates.iter().map(costs_of)), count);
         let best = Vec::from_iter(chosen.into_iter().map(|at| candidates[at].clone()));
         if best.is_empty() {
@@ -210,8 +193,8 @@ impl Planner<'_> {
         }
         let total = |placements: &[Vec<usize>]| {
             let costs = Vec::from_iter(placements.iter().map(costs_of));
-            (0..leaders.len())
-                .filter_map(|payer| costs.iter().map(|one| one[payer]).min())
+            (0..costs.first().map_or(0, Vec::len))
+                .filter_map(|pair| costs.iter().map(|one| one[pair]).min())
                 .sum::<u64>()
         };
         let now = Vec::from_iter(running.iter().map(present));
@@ -269,21 +252,19 @@ impl Planner<'_> {
         placements.into_iter().map(name).collect()
     }
 
-    /// Returns the latency of every pair, and the summary of those abroad.
-    fn predict(
-        &self,
-        leaders: &[Leader],
-        deciders: &[Option<Leader>],
-    ) -> (Vec<Pair>, Option<Abroad>) {
+    /// Returns the latency of every pair, and the summary of those abroad. Each pair takes the best of its
+    /// payer's `deciders`, and a payer without any decides itself.
+    fn predict(&self, leaders: &[Leader], deciders: &[Vec<Leader>]) -> (Vec<Pair>, Option<Abroad>) {
         let (mut pairs, mut sum, mut weights, regions) = (Vec::new(), 0, 0, &self.request.regions);
-        for (payer, payee) in
-            (0..leaders.len()).flat_map(|payer| (0..leaders.len()).map(move |payee| (payer, payee)))
-        {
+        for (payer, payee) in self::pairs(leaders.len()) {
             let mut latency = leaders[payer].commit_us;
             if payer != payee {
-                latency = self
-                    .distances
-                    .payment(leaders[payer], leaders[payee], deciders[payer]);
+                let by = |decider| {
+                    self.distances
+                        .payment(leaders[payer], leaders[payee], decider)
+                };
+                let fastest = deciders[payer].iter().map(|one| by(Some(*one))).min();
+                latency = fastest.unwrap_or_else(|| by(None));
                 (sum, weights) = (
                     sum + self.weight(payer, payee) * latency,
                     weights + self.weight(payer, payee),
@@ -311,15 +292,12 @@ impl Planner<'_> {
         let leader = |cluster: &Cluster| {
             (!cluster.nodes.is_empty()).then(|| self.distances.leader(&present(cluster)))
         };
-        let decider = |region: &Cluster| match &region.decider {
-            None => Some(None),
-            Some(name) => leader(
-                self.request
-                    .running_deciders
-                    .iter()
-                    .find(|one| one.name == *name)?,
-            )
-            .map(Some),
+        let decider = |region: &Cluster| {
+            let running = self.request.running_deciders.iter();
+            running
+                .filter(|_| region.decider.is_some())
+                .map(leader)
+                .collect()
         };
         let regions = || self.request.regions.iter();
         let leaders: Vec<Leader> = regions().map(leader).collect::<Option<_>>()?;
@@ -383,7 +361,6 @@ impl Planner<'_> {
             now: (!now.is_empty()).then(|| placement(&now)),
             planned: placement(sites),
             obstacle: (!self.survives(sites, decides)).then(|| obstacle(cluster, domains, survive)),
-            deciders: Vec::new(),
             commands: commands(self.world, cluster, sites, pins_leader),
         }
     }

@@ -78,19 +78,27 @@ impl Tables {
             request.deciders_survive,
         );
         let payees = |payer: usize| (0..leaders.len()).filter(move |payee| *payee != payer);
-        let cost = |payer: usize, decider: &(usize, u64)| -> u64 {
+        let cost = |payer: usize, decider: &(usize, u64)| -> Vec<u64> {
             let visit = |other: &(usize, u64)| self.trip(leaders[payer].0, other.0) + other.1;
             let latency = |payee: usize| {
-                3 * leaders[payer].1 + visit(&leaders[payee]).max(visit(decider)) + visit(decider)
+                let (from, to) = (leaders[payer], leaders[payee]);
+                let trips = [(from.0, to.0), (to.0, decider.0), (from.0, decider.0)];
+                let short = trips
+                    .iter()
+                    .map(|(one, other)| self.trip(*one, *other) / 2)
+                    .sum::<u64>()
+                    + to.1
+                    + decider.1;
+                3 * from.1 + short.min(visit(&to).max(visit(decider)) + visit(decider))
             };
             payees(payer)
                 .map(|payee| request.traffic[payer][payee] * latency(payee))
-                .sum()
+                .collect()
         };
         let costs = Vec::from_iter(
             deciders
                 .iter()
-                .map(|one| Vec::from_iter((0..leaders.len()).map(|payer| cost(payer, one)))),
+                .map(|one| Vec::from_iter((0..leaders.len()).flat_map(|payer| cost(payer, one)))),
         );
         let pairs = costs.iter().flat_map(|one| {
             costs

@@ -219,7 +219,7 @@ fn render(plan: &Plan) -> String {
     text + &commands(plan)
 }
 
-/// Returns the commands and the lines of the map that carry a plan out.
+/// Returns the commands that carry a plan out.
 fn commands(plan: &Plan) -> String {
     let mut text = String::new();
     let changed = || {
@@ -233,18 +233,11 @@ fn commands(plan: &Plan) -> String {
     for cluster in changed() {
         _ = writeln!(text, "# {}\n{}", cluster.name, cluster.commands.join("\n"));
     }
-    if plan
-        .clusters
-        .iter()
-        .filter(|cluster| cluster.decides)
-        .count()
-        > 1
-        || !plan.unused_deciders.is_empty()
-    {
-        text += "\n# In the map, give each region its line:\n";
-        for region in plan.clusters.iter().filter(|cluster| !cluster.decides) {
-            _ = writeln!(text, "deciders = {:?}   # {}", region.deciders, region.name);
-        }
+    for name in &plan.unused_deciders {
+        _ = writeln!(
+            text,
+            "# The plan does not need the decision cluster {name}. Take it out of the map last."
+        );
     }
     text
 }

@@ -212,6 +212,11 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = crate::relay::parse_user, conflicts_with = "tigerbeetle_anywhere")]
     pub(crate) tigerbeetle_users: Vec<u32>,
 
+    /// Let --tigerbeetle answer reads from this node instead of the leader. A read may then miss what
+    /// other clients have written within this time, from 10ms to 1h [default: every read is current]
+    #[arg(long, requires = "tigerbeetle", value_name = "TIME", value_parser = staleness)]
+    pub(crate) tigerbeetle_stale_reads: Option<Duration>,
+
     /// Address on which core 0 listens, if it differs from the address that the other nodes connect
     /// to; 0.0.0.0 or [::] means all addresses of the machine [default: the node's address in the
     /// layout]
@@ -346,6 +351,7 @@ fn builder(arguments: &Arguments, builder: ServerBuilder) -> Result<Prepared, Fa
                 .unwrap_or_default()
                 .trim(),
         )
+        .stale_reads(arguments.tigerbeetle_stale_reads)
         .cold_every(arguments.cold_every)
         .cold_disk(arguments.cold_disk)
         .cold_previous(arguments.cold_previous.clone())
@@ -413,6 +419,12 @@ fn serve(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     admin.serves();
     server.wait().map_err(refuse)?;
     Ok(Answer::done(ended(output)))
+}
+
+fn staleness(text: &str) -> Result<Duration, String> {
+    let bounds = Duration::from_millis(10)..=Duration::from_secs(3_600);
+    let bound = Some(parse_positive_duration(text)?).filter(|bound| bounds.contains(bound));
+    bound.ok_or_else(|| "expected a time from 10ms to 1h".to_owned())
 }
 
 fn cold_every(text: &str) -> Result<Duration, String> {

@@ -38,6 +38,7 @@ http @ @
 tigerbeetle @ @
 tigerbeetle_anywhere true false
 tigerbeetle_users  0
+tigerbeetle_stale_reads 1s 2s
 listen @ @
 nodes 1=@ 1=@
 tls tls/node-1 ./tls/node-1

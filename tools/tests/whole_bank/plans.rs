@@ -65,10 +65,6 @@ fn a_plan_is_run_by_the_benchmark() {
         plan["pairs"][1],
         json!({ "from": "ea", "to": "we", "predicted_ms": 30.0 })
     );
-    assert_eq!(
-        plan["clusters"][1]["deciders"],
-        json!(["decisions-west", "decisions-east"])
-    );
     std::fs::write(&file, plan.to_string()).expect("writable");
     let flags = [
         "--duration=2s",

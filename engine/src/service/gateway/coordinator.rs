@@ -26,6 +26,7 @@ mod presence;
 mod readers;
 mod reads;
 pub(crate) mod roster;
+mod stale_reads;
 #[cfg(test)]
 mod strangers;
 mod sub_requests;
@@ -46,6 +47,7 @@ use raft::caller::Caller;
 use raft::ids::Time;
 use rustc_hash::FxHashMap;
 use transaction::regions::Regions;
+use transaction::routes::Routes;
 
 use crate::config::{Layout, cluster_number};
 use crate::service::gateway::coordinator::claims::Claim;
@@ -56,6 +58,7 @@ use crate::service::gateway::coordinator::notes::Note;
 use crate::service::gateway::coordinator::presence::Presence;
 use crate::service::gateway::coordinator::reads::Reads;
 use crate::service::gateway::coordinator::roster::{Found, Roster};
+use crate::service::gateway::coordinator::stale_reads::StaleReads;
 use crate::service::gateway::coordinator::ways::Ways;
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::limits;
@@ -146,6 +149,7 @@ pub struct Coordinator {
     ways: Ways,
     presence: Presence,
     reads: Reads,
+    stale_reads: Option<StaleReads>,
     /// The newest claim of each client, until it has lapsed.
     claims: FxHashMap<u128, Claim>,
     /// The clients whose session ended before any part of their request was executed.
@@ -206,6 +210,7 @@ impl Coordinator {
             ways: Ways::default(),
             presence: Presence::default(),
             reads: Reads::default(),
+            stale_reads: None,
             claims: FxHashMap::default(),
             untouched: Vec::new(),
             withdraws: false,
@@ -244,8 +249,16 @@ impl Coordinator {
         self.reaching(abroad)
     }
 
-    /// Returns the routing state if the map or the order of the deciders has changed. A request in flight
+    /// Replaces the map of [`Self::in_region`] by one that [does no harm](Regions::check_change), and sets
+    /// the routes. The peering ports that no earlier map had get the next node indexes. A request in flight
     /// goes on with the new map, as it would if its client repeated it at another gateway.
+    pub fn change_map(&mut self, map: &Arc<Regions>, routes: Routes) {
+        if let Some(abroad) = &mut self.abroad {
+            abroad.change(Arc::clone(map), None, routes);
+        }
+    }
+
+    /// Takes the node's present map and routes, and returns the routing state if they have changed.
     pub(crate) fn take_new_map(&mut self) -> Option<&Abroad> {
         let abroad = self.abroad.as_mut()?;
         abroad.refresh().then_some(abroad)
@@ -407,19 +420,19 @@ impl Coordinator {
             self.presence
                 .seen(connection, request.client, request.session);
         }
-        if self.is_the_leaders(&envelope, &request, now) {
+        let older = Older::of(envelope.release, request.operation);
+        let operation = older.map_or(request.operation, |older| older.present);
+        let may_be_stale = operation != REGISTER && self.may_be_stale(request.client, operation);
+        if !may_be_stale && self.is_the_leaders(&envelope, &request, now) {
             return;
         }
-        let older = Older::of(envelope.release, request.operation);
-        let (request, body) = match older {
-            Some(older) => (
-                Request {
-                    operation: older.present,
-                    ..request
-                },
-                older.request(body),
-            ),
-            None => (request, body),
+        let request = Request {
+            operation,
+            ..request
+        };
+        let body = match older {
+            Some(older) => older.request(body),
+            None => body,
         };
         if let Some(reason) = self.objection(&envelope, &request, &body) {
             self.evict(connection, (request.client, envelope.release), reason, out);
@@ -473,7 +486,7 @@ impl Coordinator {
         self.in_flight.insert(
             id,
             ClientRequest::new(connection, (envelope.release, older), request, shape, body)
-                .by(self.next_caller),
+                .by(self.next_caller, may_be_stale),
         );
         self.under_way.insert(request.client, id);
         self.update_open();

@@ -20,14 +20,12 @@ use crate::network::addresses::lookup::Lookup;
 use crate::network::local_users::{Stranger, UserCheck};
 use crate::runtime::driver::busy_poll::BusyPoll;
 use crate::runtime::driver::gateway_channel::GatewayChannel;
-use crate::service::gateway::GatewaySecurity;
 use crate::service::gateway::client_connections::ClientConnections;
 use crate::service::gateway::coordinator::notes::Note;
 use crate::service::gateway::coordinator::{Coordinator, Effect};
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::upstreams::{Question, Upstreams};
-use crate::service::gateway::{delegates, limits};
-use crate::service::region::abroad::Abroad;
+use crate::service::gateway::{GatewaySecurity, Reach, delegates, limits};
 
 const LISTENER: Token = Token(usize::MAX);
 /// The token of the waker by which other threads wake the gateway.
@@ -69,7 +67,7 @@ impl EventLoop {
     pub(crate) fn new(
         poll: Poll,
         mut listener: TcpListener,
-        (layout, place, abroad): (&Layout, usize, Option<Abroad>),
+        (layout, place, reach): (&Layout, usize, Reach),
         channels: &[GatewayChannel],
         awake_ns: u64,
         counters: &Arc<Counters>,
@@ -77,13 +75,15 @@ impl EventLoop {
         poll.registry()
             .register(&mut listener, LISTENER, Interest::READABLE)?;
         let mut upstreams = Upstreams::with_channels(layout, 0, place, channels);
-        if let Some(abroad) = &abroad {
+        if let Some(abroad) = &reach.abroad {
             upstreams.reach(abroad);
         }
         let coordinator = Coordinator::new(layout.clone(), place, Arc::clone(counters));
         Ok(Self {
             connections: ClientConnections::new(CLIENTS, Arc::clone(counters)),
-            coordinator: coordinator.reaching(abroad),
+            coordinator: coordinator
+                .reaching(reach.abroad)
+                .with_stale_reads(reach.stale_reads_ms),
             poll,
             listener,
             user_check: None,

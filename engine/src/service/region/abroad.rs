@@ -1,7 +1,8 @@
 //! A gateway's view of the remote regions: their ledgers, their peering ports, and the decision
 //! clusters.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use net::tls::name::Label;
@@ -10,6 +11,7 @@ use raft::ids::Time;
 use transaction::address;
 use transaction::carrier::Across;
 use transaction::regions::Regions;
+use transaction::routes::Routes;
 
 use crate::config::Layout;
 use crate::config::error::EngineError;
@@ -47,6 +49,9 @@ pub(crate) struct Abroad {
     ports: BTreeMap<u32, Vec<usize>>,
     /// The decision clusters. An unresponsive one carries the time of its last failure or probe.
     deciders: Vec<(u64, Option<Time>)>,
+    routes: Routes,
+    /// The deciding groups of new routes. Each gets a probe, which opens the connection for its payments.
+    unprobed: BTreeSet<u64>,
 }
 
 impl Abroad {
@@ -67,6 +72,8 @@ impl Abroad {
             ways: Vec::new(),
             ports: BTreeMap::new(),
             deciders: Vec::new(),
+            routes: Routes::new(),
+            unprobed: BTreeSet::new(),
             map,
             region: None,
         };
@@ -74,7 +81,8 @@ impl Abroad {
         abroad
     }
 
-    /// Takes the map and the order of deciders that are in force. Returns whether either has changed.
+    /// Takes the map, the order of deciders and the routes that are in force. Returns whether any of them
+    /// has changed.
     pub(crate) fn refresh(&mut self) -> bool {
         let Some(region) = self
             .region
@@ -83,8 +91,22 @@ impl Abroad {
         else {
             return false;
         };
-        let order = region.findings().deciders.clone();
-        self.map = Arc::clone(region.map());
+        let map = Arc::clone(region.map());
+        let (order, routes) = {
+            let findings = region.findings();
+            (findings.deciders.clone(), findings.routes.clone())
+        };
+        self.change(map, order, routes);
+        true
+    }
+
+    /// Takes a map that has the local cluster, with the order of its deciders and the routes.
+    pub(crate) fn change(&mut self, map: Arc<Regions>, order: Option<Vec<u64>>, routes: Routes) {
+        let is_new = |decider: &u64| self.routes.values().all(|known| known.decider != *decider);
+        let deciders = routes.values().map(|route| route.decider);
+        self.unprobed =
+            BTreeSet::from_iter(deciders.filter(|one| is_new(one) || self.unprobed.contains(one)));
+        (self.map, self.routes) = (map, routes);
         let own = self
             .map
             .all
@@ -92,7 +114,6 @@ impl Abroad {
             .position(|one| one.cluster as u32 == self.home);
         self.own = own.expect("a map without the own cluster is refused");
         self.follow_map(order);
-        true
     }
 
     /// Adds the map's new ports, and takes its deciders in this order or in the map's own.
@@ -196,6 +217,15 @@ impl Abroad {
             .collect()
     }
 
+    /// Returns the routes whose deciders are not known to be unresponsive.
+    pub(crate) fn routes(&self) -> Cow<'_, Routes> {
+        let mut routes = Cow::Borrowed(&self.routes);
+        for (cluster, _) in self.deciders.iter().filter(|(_, silent)| silent.is_some()) {
+            (routes.to_mut()).retain(|_, route| route.decider != address::of(*cluster, 0));
+        }
+        routes
+    }
+
     /// Returns the local region and the preferred decision group for a new cross-region chain.
     pub(crate) fn across(&self) -> Across {
         Across {
@@ -204,8 +234,11 @@ impl Abroad {
         }
     }
 
-    /// Returns an unresponsive decision group whose next probe is due, and restarts its interval.
+    /// Returns a decision group that is new in the routes, or an unresponsive one whose next probe is due.
     pub(crate) fn take_probe(&mut self, now: Time) -> Option<u64> {
+        if let Some(new) = self.unprobed.pop_first() {
+            return Some(new);
+        }
         let is_due =
             |silent: &Option<Time>| silent.is_some_and(|at| now.since(at) > PROBE_EVERY_NS);
         let (cluster, silent) = self

@@ -151,6 +151,20 @@ pub struct Bank {
     pub map: String,
     /// All regions and decision clusters, in the order of the map.
     pub regions: Vec<RegionView>,
+    /// The routes of the node's payments, by the name of the payee's region.
+    #[serde(default)]
+    pub routes: BTreeMap<String, RouteView>,
+}
+
+/// The way in which a node has its payments to one region decided.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RouteView {
+    /// The name of the decision cluster.
+    pub decider: String,
+    /// True if the payee's region reports straight to that cluster.
+    pub is_shortcut: bool,
 }
 
 impl Bank {

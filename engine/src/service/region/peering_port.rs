@@ -10,12 +10,15 @@
 //! - [`transaction::border`] decides which requests are allowed; nothing else of the node can be
 //!   reached here.
 //! - A `resolve` without transactions asks for the region's [report](super::bank).
+//! - On the shortcut, a region's port also sends [votes](transaction::votes), and a decision cluster's
+//!   port holds requests until those have come.
 //! - Waiting requests, their rate and open reservations are limited for each region: one that has
 //!   too many gets "busy", and others are not affected.
 
 mod queue;
 mod rates;
 mod shares;
+mod vote_senders;
 mod worker;
 
 use std::collections::BTreeMap;
@@ -40,6 +43,7 @@ use net::transport::{ConnectionId, Event, Frame, Outgoing, Transport};
 use raft::ids::{NodeId, Time};
 use transaction::border::{Border, Reason, Verdict, operation_for, passed};
 use transaction::regions;
+use transaction::votes::BallotBox;
 
 use crate::config::Layout;
 use crate::config::clock::SystemClock;
@@ -49,6 +53,7 @@ use crate::runtime::driver::listen;
 use crate::service::region::peering_port::queue::Queue;
 use crate::service::region::peering_port::rates::Rates;
 use crate::service::region::peering_port::shares::Shares;
+use crate::service::region::peering_port::vote_senders::VoteSenders;
 use crate::service::region::peering_port::worker::{Done, Question, Worker};
 use crate::service::region::{Region, name_of};
 
@@ -137,6 +142,8 @@ impl PeeringPort {
             answered,
             waiting: BTreeMap::new(),
             rates: Rates::default(),
+            ballots: BallotBox::default(),
+            vote_senders: VoteSenders::default(),
             told_at: None,
         };
         let thread = thread::Builder::new().name("peering".to_owned());
@@ -195,6 +202,9 @@ struct Port {
     /// The number of unanswered requests of each remote region, by its cluster.
     waiting: BTreeMap<u64, usize>,
     rates: Rates,
+    /// The votes and the requests that wait for them, each with its connection and its region's cluster.
+    ballots: BallotBox<(ConnectionId, u64, RequestHead)>,
+    vote_senders: VoteSenders,
     told_at: Option<Time>,
 }
 
@@ -202,7 +212,17 @@ impl Port {
     fn run(mut self) {
         let mut events = Vec::new();
         while !self.queue.is_closed() {
-            if let Err(error) = self.transport.wait(Some(LOOK)) {
+            if !self.region.map().all[self.own()].decides {
+                self.vote_senders.follow_map(&self.region);
+            }
+            let due = self
+                .ballots
+                .next_due()
+                .map(|due| Time(due).since(SystemClock.now()));
+            if let Err(error) = self
+                .transport
+                .wait(Some(due.map_or(LOOK, Duration::from_nanos)))
+            {
                 log::error!("the peering port cannot wait for other regions: {error}");
                 return;
             }
@@ -213,10 +233,10 @@ impl Port {
                     self.received(connection, &frame);
                 }
             }
+            self.release_held();
             while let Ok(done) = self.answered.try_recv() {
-                if let Some(waiting) = self.waiting.get_mut(&done.from) {
-                    *waiting = waiting.saturating_sub(1);
-                }
+                self.waits_no_longer(done.from);
+                (done.votes.into_iter()).for_each(|votes| self.vote_senders.send(votes));
                 if done.is_beyond_share {
                     let region = name_of(self.region.map(), done.from as u32);
                     self.tell(&format!(
@@ -250,11 +270,46 @@ impl Port {
             }
             return self.transport.close(connection);
         };
-        if head.operation == operation::RESOLVE && frame.bulk.is_empty() {
+        let (body, now) = (&frame.bulk, SystemClock.now().0);
+        let decides = map.all[self.own()].decides;
+        let waiting = self.waiting.entry(from.cluster).or_default();
+        if head.operation == operation::RESOLVE && body.is_empty() {
             let report = self.region.findings().report.clone();
             self.answer(connection, &head, Status::Ok, report);
-        } else if let Err(status) = self.take(connection, from, &head, &frame.bulk) {
+        } else if decides
+            && self
+                .ballots
+                .count(from.cluster as u32, head.operation, body, now)
+        {
+            // A vote gets no answer.
+        } else if decides
+            && *waiting < WAITING_PER_REGION
+            && (self.ballots).hold((connection, from.cluster, head), head.operation, body, now)
+        {
+            *waiting += 1;
+        } else if let Err(status) = self.take(connection, from, &head, body) {
             self.answer(connection, &head, status, Bytes::new());
+        }
+    }
+
+    /// Passes on the requests whose votes have come, or whose time is up.
+    fn release_held(&mut self) {
+        let map = Arc::clone(self.region.map());
+        for ((connection, cluster, head), body) in self.ballots.release(SystemClock.now().0) {
+            self.waits_no_longer(cluster);
+            let taken = match map.of_cluster(cluster as u32) {
+                Some(from) => self.take(connection, from, &head, &body.into()),
+                None => Err(Status::Unavailable),
+            };
+            if let Err(status) = taken {
+                self.answer(connection, &head, status, Bytes::new());
+            }
+        }
+    }
+
+    fn waits_no_longer(&mut self, cluster: u64) {
+        if let Some(waiting) = self.waiting.get_mut(&cluster) {
+            *waiting = waiting.saturating_sub(1);
         }
     }
 
@@ -264,7 +319,7 @@ impl Port {
         connection: ConnectionId,
         from: &regions::Region,
         head: &RequestHead,
-        body: &[u8],
+        body: &Bytes,
     ) -> Result<(), Status> {
         if head.group >= self.groups {
             let (region, group) = (&from.name, head.group);
@@ -316,6 +371,7 @@ impl Port {
             connection,
             cluster: from.cluster,
             head: *head,
+            body: body.clone(),
             passed: passed(&verdicts),
             decides: border.own.decides,
             verdicts,

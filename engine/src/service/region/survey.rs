@@ -2,11 +2,12 @@
 //!
 //! - It reports the regions and decision clusters that are down, and maps that differ.
 //! - It orders the decision clusters for the gateway: the nearest first, unless the map gives an order,
-//!   and those that are down last.
+//!   and those that are down last. It also finds the fastest route to each region.
 //! - A node asks one port of each other region, and every port of its own. A region's report can
 //!   therefore describe all its nodes.
 
 mod probe;
+mod routing;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use self::probe::{Heard, Probe};
 use crate::config::Layout;
 use crate::config::clock::SystemClock;
 use crate::service::region::bank::{Bank, Health, Link, NodeReport, RegionReport, RegionView};
-use crate::service::region::{Region, Source};
+use crate::service::region::{Findings, Region, Source};
 use crate::telemetry::trouble::Trouble;
 
 /// The number of rounds over which payments are counted.
@@ -58,7 +59,8 @@ impl Survey {
         }
     }
 
-    /// Publishes the region's report, the view of the bank, its troubles and the order of the deciders.
+    /// Publishes the region's report, the view of the bank, its troubles, the order of the deciders and
+    /// the routes.
     pub(crate) fn round(&mut self) {
         self.region.refresh();
         let (map, now) = (Arc::clone(self.region.map()), SystemClock.now());
@@ -81,6 +83,12 @@ impl Survey {
             .first()
             .filter(|_| !own.decides)
             .map(|one| one.name.clone());
+        // A region that names its deciders keeps to their order.
+        let usable = match map.placement(own).deciders {
+            Some(_) => &deciders[..deciders.len().min(1)],
+            None => &deciders[..],
+        };
+        let routes = routing::routes(&map, own, usable, &of);
         let view = |region: &regions::Region| match region.cluster == self.cluster {
             true => view(&map, region, Heard::of_own(report.clone())),
             false => view(&map, region, of(region)),
@@ -89,12 +97,14 @@ impl Survey {
             seen_from: own.name.clone(),
             map: report.nodes[0].map.clone(),
             regions: map.all.iter().map(view).collect(),
+            routes: routing::views(&map, &routes),
         };
         let troubles = self.troubles(&bank, now);
         self.region.report(Source::Survey, &troubles);
         let deciders = Some(Vec::from_iter(deciders.iter().map(|one| one.cluster)));
-        if self.region.findings().deciders != deciders {
-            self.region.change(|shared| shared.deciders = deciders);
+        let is_known = |shared: &Findings| shared.deciders == deciders && shared.routes == routes;
+        if !is_known(&self.region.findings()) {
+            (self.region).change(|shared| (shared.deciders, shared.routes) = (deciders, routes));
         }
         let json = serde_json::to_vec(&report).unwrap_or_default();
         let mut shared = self.region.findings();

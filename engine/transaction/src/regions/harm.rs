@@ -1,5 +1,6 @@
 //! The changes of a map that a running node refuses, because they would strand money or accounts.
 
+use crate::mutants::{Mutant, is_planted};
 use crate::regions::{Region, Regions};
 
 /// The reason why a new map cannot replace the one in force.
@@ -81,7 +82,9 @@ impl Regions {
             if heir.is_some_and(|heir| heir.groups != old.groups) {
                 return Err(Harm::GroupsChange(name(), old.groups));
             }
-            if let Some(ledger) = new.first_moved(old, heir).filter(|_| !is_lost) {
+            if let Some(ledger) = new.first_moved(old, heir).filter(|_| !is_lost)
+                && !is_planted(Mutant::LedgerMayMove)
+            {
                 return Err(Harm::LedgerMoves(ledger, name()));
             }
             let is_dropped = old.decides && !is_lost && !heir.is_some_and(|heir| heir.decides);

@@ -2,7 +2,7 @@
 //! its place in its request.
 
 use ledger::status::CreateTransferStatus;
-use ledger::transaction::Context;
+use ledger::transaction::{Context, State};
 
 use crate::mutants::{Mutant, is_planted};
 use crate::part::Part;
@@ -65,13 +65,15 @@ impl Running {
         self
     }
 
-    /// Assigns the first of `deciders` to a cross-region attempt that has not sent a request yet.
-    pub(crate) fn begin(&mut self, deciders: &[u64]) {
+    /// Assigns the first of `deciders` to a cross-region attempt that has not sent a request yet,
+    /// and with it the path.
+    pub(crate) fn begin(&mut self, deciders: &[u64], takes_shortcut: bool) {
         let is_new = (self.order.as_mut())
             .is_some_and(|order| !std::mem::replace(&mut order.has_begun, true));
         if let Some(decider) = deciders.first().filter(|_| is_new && self.across.is_some()) {
             self.parts.retain(|part| !part.places.is_empty());
             self.decides(*decider);
+            self.takes_shortcut = takes_shortcut;
         }
     }
 
@@ -105,6 +107,18 @@ impl Running {
             }),
             ..Self::new(number, self.events.clone(), &groups, self.across).with_outgoing()
         })
+    }
+
+    /// Takes the cause of a voided payment from the gate's record. Its coordinators may have heard different
+    /// things from the other regions, but must give the same answer.
+    pub(super) fn adopt_cause_from_gate(&mut self) {
+        let gate = &self.parts[self.gate];
+        let is_void =
+            self.order.is_some() && self.across.is_some() && gate.state() == Some(State::Void);
+        if let Some(answer) = gate.answer.filter(|_| is_void) {
+            let event = (answer.event.get() as usize).min(self.events.len() - 1);
+            self.broken = Some((event, gate.status()));
+        }
     }
 
     /// Returns the nanoseconds for which the next attempt should hold nothing.
@@ -200,12 +214,13 @@ impl Running {
     /// earlier chain waits. Returns whether the attempt has anything left to release. A chain that is
     /// decided keeps its intents until its turn.
     pub(crate) fn step_back(&mut self) -> bool {
-        let holds = self.step == Step::Gate || self.parts.iter().any(Part::is_reserved);
+        let is_at_gate = matches!(self.step, Step::Delegate | Step::Gate);
+        let holds = is_at_gate || self.parts.iter().any(Part::is_reserved);
         if self.step >= Step::Follow || !holds {
             return self.step == Step::Follow && self.is_restarting();
         }
         self.broken = self.reason().or(Some((0, RESTARTED)));
-        if self.is_reserving() {
+        if self.step < Step::Gate {
             let step = self.after_reserving();
             self.enter(step);
         }

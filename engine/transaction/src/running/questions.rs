@@ -9,6 +9,7 @@ use crate::decisions;
 use crate::mutants::{Mutant, is_planted};
 use crate::part::Part;
 use crate::running::{Running, Step, is_confidential};
+use crate::votes::ASKS_FOR_VOTE;
 
 /// A sub-request from one chain to one of its groups. The coordinator batches it with those of
 /// other chains.
@@ -31,6 +32,10 @@ impl Running {
             let resolve = |action| self.resolve(at, action, after, is_behind(part.group));
             match self.step {
                 Step::Reserve => (is_due && !part.is_abroad).then(reserve),
+                Step::Delegate => (at == self.gate).then(|| resolve(DELEGATE)),
+                Step::ReserveAbroad if self.takes_shortcut && at == self.decider => {
+                    self.decision_by_vote()
+                }
                 Step::ReserveAbroad => (is_due && part.is_abroad).then(reserve),
                 Step::Gate if at != self.gate => None,
                 Step::Gate => Some(resolve(self.broken.map_or(DELEGATE, |_| WITHDRAW))),
@@ -88,7 +93,7 @@ impl Running {
         u32::from(self.broken.is_none())
     }
 
-    fn reserve(&self, at: usize, after: u64, follows: bool) -> Question {
+    pub(super) fn reserve(&self, at: usize, after: u64, follows: bool) -> Question {
         let part = &self.parts[at];
         let mut events: Vec<Transfer> = match part.places.is_empty() {
             true => vec![decisions::event(self.number)],
@@ -131,6 +136,8 @@ impl Running {
         }
         if !self.parts[at].is_abroad {
             context.flags |= Context::AT_HOME | order.flags;
+        } else if self.takes_shortcut && at != self.decider {
+            context.flags |= ASKS_FOR_VOTE;
         }
         if self.across.is_some() {
             context.gate.set(self.parts[self.gate].group);
@@ -179,7 +186,7 @@ impl Running {
         self.resolving(at, &resolve)
     }
 
-    fn resolving(&self, at: usize, resolve: &Resolve) -> Question {
+    pub(super) fn resolving(&self, at: usize, resolve: &Resolve) -> Question {
         Question {
             part: at,
             group: self.parts[at].group,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use admin::bank::{cause, headline, is_healthy, of_nodes, open_payments, rate};
 use admin::words::{display_nanos, printable};
 use engine::monitor::ANNEX;
-use engine::region::bank::{Bank, Health};
+use engine::region::bank::{Bank, Health, RegionView};
 use net::inspect::{InspectHead, Topic};
 use serde::Serialize;
 
@@ -87,6 +87,19 @@ pub(crate) fn fetch(nodes: &Nodes, timeout: Duration) -> Result<Option<Bank>, Fa
         .min_by_key(silent))
 }
 
+/// Describes who decides the payments from the node's own region to this one.
+fn route(bank: &Bank, region: &RegionView) -> Option<String> {
+    let own = bank
+        .region(&bank.seen_from)
+        .filter(|own| own.name != region.name);
+    match bank.routes.get(&region.name) {
+        _ if region.decides => Some("(decides)".to_owned()),
+        Some(route) if route.is_shortcut => Some(format!("{}, shortcut", route.decider)),
+        Some(route) => Some(route.decider.clone()),
+        None => own?.decider.clone(),
+    }
+}
+
 fn render(bank: &Bank) -> String {
     let own = bank.region(&bank.seen_from);
     let head = [
@@ -97,7 +110,7 @@ fn render(bank: &Bank) -> String {
         "sent/s",
         "received/s",
         "open",
-        "decider",
+        "route",
         "version",
         "sites",
     ];
@@ -119,10 +132,7 @@ fn render(bank: &Bank) -> String {
             from.map(|own| rate(bank.payments_per_second(own, region))),
             from.map(|own| rate(bank.payments_per_second(region, own))),
             open_payments(region),
-            region
-                .decider
-                .clone()
-                .or_else(|| region.decides.then(|| "(decides)".to_owned())),
+            route(bank, region),
             Some(of_nodes(region, |node| &node.version)),
             Some(of_nodes(region, |node| &node.site)),
         ];
@@ -137,7 +147,7 @@ fn render(bank: &Bank) -> String {
     let (headline, own) = (printable(&headline(bank)), printable(&bank.seen_from));
     let gap = if causes.is_empty() { "" } else { "\n" };
     format!(
-        "{headline}\nround trips and payments are those of region {own}\n\n{}{gap}{causes}",
+        "{headline}\nround trips, payments and routes are those of region {own}\n\n{}{gap}{causes}",
         columns(&rows)
     )
 }

@@ -48,7 +48,11 @@ impl Coordinator {
         let in_flight = &self.in_flight[&id];
         let (request, connection) = (in_flight.request, in_flight.connection);
         let writes = once::once(request.operation).is_some();
-        if writes || self.place.is_none() || self.roster.members().len() == 1 {
+        if writes
+            || in_flight.may_be_stale
+            || self.place.is_none()
+            || self.roster.members().len() == 1
+        {
             return false;
         }
         let head = RequestHead {

@@ -80,6 +80,8 @@ pub(super) struct ClientRequest {
     /// The connection against whose limits the request counts.
     pub(super) opened_by: ClientConnectionId,
     pub(super) caller: Option<Caller>,
+    /// True while the request is a read that the own node may answer with bounded staleness.
+    pub(super) may_be_stale: bool,
     pub(super) request: Request,
     pub(super) body: Bytes,
     /// The ids of the current phase's sub-requests.
@@ -118,6 +120,7 @@ impl ClientRequest {
             connection,
             opened_by: connection,
             caller: None,
+            may_be_stale: false,
             request,
             body,
             sub_requests: Vec::new(),
@@ -136,8 +139,12 @@ impl ClientRequest {
         }
     }
 
-    pub(super) fn by(self, caller: Option<Caller>) -> Self {
-        Self { caller, ..self }
+    pub(super) fn by(self, caller: Option<Caller>, may_be_stale: bool) -> Self {
+        Self {
+            caller,
+            may_be_stale,
+            ..self
+        }
     }
 
     /// Returns the origin of the session that this request registers. A session that serves many callers
@@ -242,6 +249,8 @@ impl Coordinator {
         out: &mut Vec<Effect>,
     ) {
         let in_flight = self.in_flight.get_mut(&id).expect("it is under way");
+        // A query must see everything up to the time that it has closed.
+        in_flight.may_be_stale &= !matches!(phase, Phase::Close(_));
         in_flight.phase = phase;
         in_flight.left = asks.len();
         in_flight.answers = vec![None; asks.len()];
@@ -425,7 +434,7 @@ impl Coordinator {
     }
 
     fn session_told(&mut self, id: u64, told: &[u8], now: Time, out: &mut Vec<Effect>) {
-        let in_flight = &self.in_flight[&id];
+        let in_flight = self.in_flight.get_mut(&id).expect("it is under way");
         let (release, number, asked) = (
             in_flight.release,
             in_flight.request.number,
@@ -449,9 +458,14 @@ impl Coordinator {
                     number,
                     level: number_at(12),
                 };
-                self.remember(id, known);
+                // Writes rely on the cache, so a stale answer stays out of it.
+                if !in_flight.may_be_stale {
+                    self.remember(id, known);
+                }
                 self.carry_out(id, known, now, out);
             }
+            // The session may be too new for the own node, so only the leader can deny it.
+            _ if std::mem::take(&mut in_flight.may_be_stale) => self.begin(id, now, out),
             Some(session) if u64::from(session) > asked => {
                 self.end_with(id, Reason::SessionTooLow, out);
             }

@@ -270,5 +270,6 @@ fn protocol(
     };
     let members = chains.zip(&spread.imports).map(member).collect();
     let deciders = abroad.map(Abroad::deciders).unwrap_or_default();
-    Protocol::Intents(Sequence::new(members, in_flight.time, &deciders))
+    let routes = abroad.map(Abroad::routes).unwrap_or_default();
+    Protocol::Intents(Sequence::new(members, in_flight.time, &deciders).by_routes(&routes))
 }

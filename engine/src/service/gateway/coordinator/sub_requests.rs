@@ -2,6 +2,7 @@
 //!
 //! - A sub-request goes to the last known leader of its group. After a refusal, a lost connection
 //!   or a timeout, it is retried with exponential backoff.
+//! - The first try of a read may go to the own node instead; see [`super::stale_reads`].
 //! - A sub-request to another region goes to any of that region's peering ports. If the region does
 //!   not answer in time, the transaction continues without its answer. The same happens, without
 //!   anything being sent, if the map lacks the region.
@@ -12,7 +13,7 @@ use bytes::Bytes;
 use ledger::instruction::operation;
 use ledger::transaction::{Resolve, TELL, number};
 use net::checksum::crc;
-
+use net::demand::Demand;
 use net::request::{Consistency, ReplyHead, RequestHead, Status};
 use net::tigerbeetle::message::Reason;
 use raft::ids::{GroupId, Time};
@@ -73,6 +74,7 @@ impl Coordinator {
         // Leaders and indexes of other regions mean nothing here.
         let head = &ReplyHead {
             index: if is_abroad { 0 } else { head.index },
+            group: Demand::decode(head.group).map_or(head.group, |(_, group)| group),
             ..*head
         };
         if !is_abroad {
@@ -322,9 +324,13 @@ impl Coordinator {
         let Some(sub_request) = self.sub_requests.get(&id) else {
             return;
         };
-        let place = match self.leaders.get(&sub_request.group) {
+        let place = match (
+            self.stale_way(sub_request),
+            self.leaders.get(&sub_request.group),
+        ) {
+            (Some((own, _)), _) => own,
             // Every fourth attempt ignores the remembered leader, which may be out of date.
-            Some(&place) if sub_request.tries % 4 != 3 => place,
+            (None, Some(&place)) if sub_request.tries % 4 != 3 => place,
             _ => self.candidate(sub_request, now),
         };
         if place != NO_ROUTE {
@@ -361,6 +367,8 @@ impl Coordinator {
         let mut head = sub_request.head(id, now);
         if self.is_claiming(sub_request.in_flight) {
             head.group = CLAIM;
+        } else if let Some((_, demand)) = self.stale_way(sub_request) {
+            head.group = demand.encode(head.group);
         }
         Effect::Ask {
             place,
@@ -433,7 +441,7 @@ impl Coordinator {
         }
     }
 
-    /// Probes an unresponsive decision cluster with a dummy transaction. An answer makes the
+    /// Probes a new or an unresponsive decision cluster with a dummy transaction. An answer makes the
     /// cluster eligible again, without risking a real payment on it.
     fn probe_deciders(&mut self, now: Time, out: &mut Vec<Effect>) {
         let Some(group) = self
@@ -478,6 +486,7 @@ impl Coordinator {
         self.again(&late, now);
         self.probe_reads(now);
         self.renew_claims(now);
+        self.sweep_writers(now);
     }
 
     fn again(&mut self, lost: &[u64], now: Time) {

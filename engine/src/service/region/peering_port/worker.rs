@@ -15,8 +15,8 @@ use net::transport::ConnectionId;
 use raft::caller::Caller;
 use raft::ids::GroupId;
 use transaction::border::{self, Verdict};
-use transaction::decisions;
 use transaction::regions::Regions;
+use transaction::{Ask, address, decisions, votes};
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::client::{Client, ClientError};
@@ -37,6 +37,8 @@ pub(super) struct Question {
     pub(super) cluster: u64,
     pub(super) head: RequestHead,
     pub(super) verdicts: Vec<Verdict>,
+    /// The body as it has arrived, which may ask for votes.
+    pub(super) body: Bytes,
     /// The part of the body that passed the peering policy and goes to the group.
     pub(super) passed: Vec<u8>,
     /// True if the local cluster is a decision cluster.
@@ -52,6 +54,8 @@ pub(super) struct Done {
     pub(super) status: Status,
     pub(super) body: Bytes,
     pub(super) is_beyond_share: bool,
+    /// The votes that the request has asked for.
+    pub(super) votes: Vec<Ask>,
 }
 
 pub(super) struct Worker {
@@ -193,6 +197,8 @@ impl Worker {
     }
 
     fn answer(&self, question: &Question, status: Status, body: Vec<u8>, is_beyond_share: bool) {
+        let voter = address::of(self.client.layout().cluster, question.head.group);
+        let votes = votes::cast(voter, question.head.operation, &question.body, &body);
         // The send fails only if the port has closed.
         let _ = self.answers.send(Done {
             connection: question.connection,
@@ -201,6 +207,7 @@ impl Worker {
             status,
             body: body.into(),
             is_beyond_share,
+            votes,
         });
     }
 }

@@ -25,6 +25,8 @@ const PAUSE: Duration = Duration::from_millis(1_500);
 /// The time without an answer after which a region is silent. It covers a pause, a request that times
 /// out, and a new connection around half of the earth.
 const SILENT_NS: u64 = 6_500_000_000;
+/// The time after an answer within which the next one is due. It covers a pause and a long round trip.
+const RECENT_NS: u64 = 2_500_000_000;
 /// The number of requests after which all ports are tried again, unless the first one answers.
 /// Gateways try that port first, so its round trip is the one that counts.
 const REQUESTS_ELSEWHERE: u64 = 40;
@@ -42,6 +44,8 @@ pub(super) struct Heard {
     /// The last error, if the region is silent.
     pub(super) silence: Option<String>,
     pub(super) round_trip_ns: Option<u64>,
+    /// True if the last request was answered, and the next one is not overdue.
+    pub(super) is_recent: bool,
     trips: usize,
 }
 
@@ -83,7 +87,9 @@ struct Record {
     at: Time,
     report: Option<Arc<RegionReport>>,
     trips: VecDeque<u64>,
+    /// The last error, and whether the last request has ended with it.
     error: String,
+    has_failed: bool,
 }
 
 /// The handle of a probe's thread, which ends soon after the handle is dropped.
@@ -127,6 +133,7 @@ impl Probe {
             report: None,
             trips: VecDeque::new(),
             error: "no port has answered in time".to_owned(),
+            has_failed: false,
         }));
         let (asked, weak) = (target.clone(), Arc::downgrade(&record));
         let thread = thread::Builder::new().name("region-probe".to_owned());
@@ -155,6 +162,7 @@ impl Probe {
                 .min()
                 .copied()
                 .filter(|_| silence.is_none()),
+            is_recent: !record.has_failed && now.since(record.at) < RECENT_NS,
             trips: record.trips.len(),
             silence,
         }
@@ -185,12 +193,15 @@ impl Target {
                     change(&mut |record| {
                         (record.at, record.report) =
                             (SystemClock.now(), answer.report.take().map(Arc::new));
+                        record.has_failed = false;
                         record.trips.truncate(TRIPS - 1);
                         record.trips.push_front(answer.round_trip_ns);
                     });
                     open = Some((place, answer.connection));
                 }
-                Err(error) => change(&mut |record| record.error.clone_from(&error)),
+                Err(error) => {
+                    change(&mut |record| (record.error, record.has_failed) = (error.clone(), true))
+                }
             }
             thread::park_timeout(PAUSE);
         }

@@ -1,0 +1,77 @@
+//! The steps in which an attempt on the [shortcut](crate::routes) differs from one on the long path.
+//!
+//! The shortcut is tried for one round. If the decider has no outcome after that, the attempt goes on
+//! along the long path, as another coordinator of the same request may be doing anyway.
+
+use ledger::transaction::CONCEALED;
+
+use crate::mutants::{Mutant, is_planted};
+use crate::running::{Question, Running, Step};
+use crate::votes;
+
+impl Running {
+    /// Returns the only remote group that has events of the chain, if there is exactly one.
+    pub(crate) fn payee(&self) -> Option<u64> {
+        let mut abroad =
+            (self.parts.iter()).filter(|part| part.is_abroad && !part.places.is_empty());
+        let first = abroad.next()?;
+        abroad.next().is_none().then_some(first.group)
+    }
+
+    pub(crate) const fn leave_shortcut(&mut self) {
+        self.takes_shortcut = false;
+    }
+
+    /// Returns the step that follows when all local groups have reserved.
+    pub(super) fn first_step_abroad(&mut self) -> Step {
+        self.takes_shortcut &= !self.is_redirected;
+        match self.takes_shortcut && !is_planted(Mutant::ShortcutUndelegated) {
+            true => Step::Delegate,
+            false => Step::ReserveAbroad,
+        }
+    }
+
+    /// Returns the step after the gate was asked to delegate, or `None` to ask it again.
+    pub(super) fn after_delegating(&mut self) -> Option<Step> {
+        self.parts[self.gate].answer?;
+        if !self.parts[self.gate].is_reserved() {
+            return self.outcome_at(self.gate).or(Some(Step::Gate));
+        }
+        self.agree();
+        self.takes_shortcut &= !self.is_redirected && self.broken.is_none();
+        Some(Step::ReserveAbroad)
+    }
+
+    /// Returns the request that lets the decider reserve. Nobody waits for its answer, so that the
+    /// decision can follow it into the decider's log without a pause.
+    pub(crate) fn opening(&self) -> Option<Question> {
+        let is_due = self.takes_shortcut && self.step == Step::ReserveAbroad;
+        is_due.then(|| self.reserve(self.decider, 0, false))
+    }
+
+    /// Returns the request that lets the decider decide as soon as the payee has voted.
+    pub(super) fn decision_by_vote(&self) -> Option<Question> {
+        let subject = (self.number, self.order?.fingerprint, self.payee()?);
+        Some(self.resolving(self.decider, &votes::awaiting(subject)))
+    }
+
+    /// Returns the step that applies the decision, if the shortcut has brought one.
+    pub(super) fn after_vote(&mut self) -> Option<Step> {
+        if !std::mem::take(&mut self.takes_shortcut) {
+            return None;
+        }
+        let step = self.outcome_at(self.decider)?;
+        // The attempt has not waited for the holder, so the next one needs no pause.
+        self.parts.iter_mut().for_each(|part| part.is_held = false);
+        Some(step)
+    }
+
+    /// Returns whether the decider has voided the attempt without knowing why.
+    pub(super) fn is_voided_by_vote(&self) -> bool {
+        let decider = &self.parts[self.decider];
+        let is_concealed = decider
+            .answer
+            .is_some_and(|answer| answer.status == CONCEALED);
+        self.order.is_some() && decider.is_abroad && is_concealed
+    }
+}

@@ -1,0 +1,244 @@
+//! The votes that a payee's region sends straight to the decision cluster, on the
+//! [shortcut](crate::routes).
+//!
+//! 1. The coordinator asks the payee's region to reserve and to vote. At the same time it asks the
+//!    decision cluster to reserve, and to decide when the vote has come.
+//! 2. The payee's peering port turns its group's answer into a vote ([`cast`]).
+//! 3. The decision cluster's port holds the coordinator's request until then ([`BallotBox`]), and
+//!    passes it on as an ordinary post or void.
+//!
+//! A vote only tells the port what the payee's answer would have told the coordinator. No group knows
+//! of votes, and nothing about them is durable. Without a vote the attempt is voided, and the next one
+//! takes the long path.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use ledger::instruction::operation;
+use ledger::transaction::{
+    Answer, CONCEALED, NUMBER_TAKEN, Reserve, Resolve, State, TELL, reserves,
+};
+use zerocopy::{FromBytes, IntoBytes};
+
+use crate::mutants::{Mutant, is_planted};
+use crate::round::put;
+use crate::running::{Question, RESTARTED};
+use crate::{Ask, address};
+
+/// The flag of a reservation's context that asks the payee's port for a vote.
+pub(crate) const ASKS_FOR_VOTE: u16 = 1 << 15;
+/// The flags of a `Resolve` that is a vote, and of one that waits for a vote. Both have the voting
+/// group in `after`, which peering ports otherwise ignore.
+const IS_VOTE: u8 = 1 << 6;
+const AWAITS_VOTE: u8 = 1 << 7;
+
+/// The time for which a request waits for its votes, and for which a vote is kept.
+const WAIT_NS: u64 = 1_000_000_000;
+/// The number of votes that are kept for one region. Beyond it, its oldest ones are dropped.
+const VOTES_MAX: usize = 1 << 16;
+
+/// The status in a vote. Any other status means that the payee's group has not reserved.
+const YES: u32 = 0;
+const OBJECTS: u32 = 1;
+const UNDECIDED: u32 = 2;
+
+/// A transaction's number and fingerprint, and the address of the group that votes on it.
+type Subject = (u128, u64, u64);
+
+fn message((number, fingerprint, voter): Subject, action: u32, status: u32, flag: u8) -> Resolve {
+    let message = Resolve {
+        number: number.into(),
+        after: voter.into(),
+        posts: action.into(),
+        status: status.into(),
+        ..Resolve::default()
+    };
+    message.with_fingerprint(fingerprint).with_flags(flag)
+}
+
+fn subject(message: &Resolve) -> Subject {
+    let fingerprint = message
+        .reserved
+        .first_chunk()
+        .map_or(0, |bytes| u64::from_le_bytes(*bytes));
+    (message.number.get(), fingerprint, message.after.get())
+}
+
+/// Returns the coordinator's request to decide by a vote. It has the form of a void, which is also what
+/// a port of an older version makes of it.
+pub(crate) fn awaiting(subject: Subject) -> Resolve {
+    message(subject, 0, RESTARTED, AWAITS_VOTE)
+}
+
+/// Returns the elements of a request if it is a `resolve` whose first element has this flag.
+fn flagged(operation: u8, body: &[u8], flag: u8) -> Option<&[Resolve]> {
+    let all = <[Resolve]>::ref_from_bytes(body).ok()?;
+    (operation == operation::RESOLVE && all.first()?.flags() & flag != 0).then_some(all)
+}
+
+/// Returns the votes that a request to the group `voter` asks for, given the port's reply to it. They go
+/// to every peering port of the deciders, and get no answer.
+#[must_use]
+pub fn cast(voter: u64, operation: u8, body: &[u8], reply: &[u8]) -> Vec<Ask> {
+    let asked = (operation == operation::RESERVE).then(|| reserves(body));
+    let answers = <[Answer]>::ref_from_bytes(reply).unwrap_or_default();
+    let mut asks = Vec::new();
+    for ((head, _), answer) in asked.flatten().into_iter().flatten().zip(answers) {
+        let context = head.context();
+        if context.has(ASKS_FOR_VOTE) {
+            let subject = (head.number.get(), context.fingerprint.get(), voter);
+            let vote = message(subject, TELL, status_of(head, answer), IS_VOTE);
+            let question = Question {
+                part: 0,
+                group: head.first_group.get(),
+                operation: operation::RESOLVE,
+                bytes: vote.as_bytes().to_vec(),
+            };
+            put(&question, &mut asks);
+        }
+    }
+    asks
+}
+
+fn status_of(asked: &Reserve, answer: &Answer) -> u32 {
+    match (State::from_number(answer.state.get()), answer.status.get()) {
+        // The group follows only the decider that it has recorded, which another coordinator may have named.
+        (Some(State::Reserved), _) if answer.first_group != asked.first_group => UNDECIDED,
+        (Some(State::Reserved), _) if is_planted(Mutant::ObjectionVotesYes) => YES,
+        (Some(State::Reserved), 0) => YES,
+        (Some(State::Reserved | State::Refused), status) if status != NUMBER_TAKEN => OBJECTS,
+        _ => UNDECIDED,
+    }
+}
+
+/// The recent votes of one region.
+#[derive(Default)]
+struct Voter {
+    statuses: BTreeMap<Subject, u32>,
+    /// The subjects with the times of their first votes, oldest first.
+    arrivals: VecDeque<(u64, Subject)>,
+}
+
+/// A request that waits for votes.
+struct Held<T> {
+    token: T,
+    until: u64,
+    elements: Vec<Resolve>,
+    /// The number of elements that already have their final form.
+    settled: usize,
+}
+
+/// The votes that a decision cluster's port has received, and the requests that wait for votes. `T`
+/// identifies a request for the caller, which must limit their number. Times are in nanoseconds.
+pub struct BallotBox<T> {
+    voters: BTreeMap<u32, Voter>,
+    held: VecDeque<Held<T>>,
+}
+
+impl<T> Default for BallotBox<T> {
+    fn default() -> Self {
+        Self {
+            voters: BTreeMap::new(),
+            held: VecDeque::new(),
+        }
+    }
+}
+
+/// The output omits the contents, as that of all requests does.
+impl<T> std::fmt::Debug for BallotBox<T> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("BallotBox").finish_non_exhaustive()
+    }
+}
+
+impl<T> BallotBox<T> {
+    /// Records the votes in a request from the cluster `from`, which can vote only for its own groups.
+    /// Returns false if the request is of another kind.
+    pub fn count(&mut self, from: u32, operation: u8, body: &[u8], now: u64) -> bool {
+        let Some(votes) = flagged(operation, body, IS_VOTE) else {
+            return false;
+        };
+        let voter = self.voters.entry(from).or_default();
+        for vote in votes
+            .iter()
+            .filter(|vote| address::cluster(vote.after.get()) == from)
+        {
+            if voter
+                .statuses
+                .insert(subject(vote), vote.status.get())
+                .is_none()
+            {
+                voter.arrivals.push_back((now, subject(vote)));
+            }
+        }
+        voter.forget(now);
+        true
+    }
+
+    /// Holds a request if it waits for votes, and otherwise returns false.
+    pub fn hold(&mut self, token: T, operation: u8, body: &[u8], now: u64) -> bool {
+        let held = flagged(operation, body, AWAITS_VOTE).map(|elements| Held {
+            token,
+            until: now + WAIT_NS,
+            elements: elements.to_vec(),
+            settled: 0,
+        });
+        held.map(|held| self.held.push_back(held)).is_some()
+    }
+
+    /// Returns the time at which the oldest request stops waiting.
+    #[must_use]
+    pub fn next_due(&self) -> Option<u64> {
+        self.held.front().map(|held| held.until)
+    }
+
+    /// Returns the requests that wait no longer, each with its body of posts and voids. Like any other
+    /// body, it must still pass the [peering policy](crate::border).
+    pub fn release(&mut self, now: u64) -> Vec<(T, Vec<u8>)> {
+        self.voters.values_mut().for_each(|voter| voter.forget(now));
+        let mut released = Vec::new();
+        for mut held in std::mem::take(&mut self.held) {
+            match held.settle(&self.voters, now) {
+                true => released.push((held.token, held.elements.as_bytes().to_vec())),
+                false => self.held.push_back(held),
+            }
+        }
+        released
+    }
+}
+
+impl Voter {
+    fn forget(&mut self, now: u64) {
+        while let Some(&(at, subject)) = self.arrivals.front()
+            && (now > at + WAIT_NS || self.arrivals.len() > VOTES_MAX)
+        {
+            self.arrivals.pop_front();
+            self.statuses.remove(&subject);
+        }
+    }
+}
+
+impl<T> Held<T> {
+    /// Turns the elements whose votes have come into posts and voids. Returns whether the request has
+    /// nothing more to wait for.
+    ///
+    /// An element without a clear vote stays a void, and so do all later ones. Its chain starts again,
+    /// and the later chains of its request must not be posted before it.
+    fn settle(&mut self, voters: &BTreeMap<u32, Voter>, now: u64) -> bool {
+        while let Some(element) = self.elements.get_mut(self.settled) {
+            let subject = subject(element);
+            let voter = voters.get(&address::cluster(subject.2));
+            let status = voter
+                .and_then(|voter| voter.statuses.get(&subject))
+                .copied();
+            let is_assumed = now >= self.until && is_planted(Mutant::MissingVoteIsYes);
+            *element = match status.or(is_assumed.then_some(YES)) {
+                Some(YES) => message(subject, 1, 0, 0),
+                Some(OBJECTS) => message((subject.0, 0, 0), 0, CONCEALED, 0),
+                Some(_) => return true,
+                None => return now >= self.until,
+            };
+            self.settled += 1;
+        }
+        true
+    }
+}

@@ -1,0 +1,254 @@
+//! Tests payments whose payee votes straight to the decision cluster, with real ledgers.
+
+use ledger::instruction::operation::RESOLVE;
+use ledger::status::{CreateResult, CreateTransferStatus as S};
+use ledger::transaction::{Resolve, State};
+use ledger::transfer::{Transfer, TransferFlags};
+use transaction::carrier::{Across, Chain};
+use transaction::routes::{Route, Routes};
+use transaction::sequence::{Member, Sequence};
+use transaction::votes::{self, BallotBox};
+use transaction::{Ask, address, numbers};
+use zerocopy::{FromBytes, IntoBytes};
+
+use crate::carriers::{Mutant, plant};
+use crate::world::{World, transfer};
+
+const PAYER: u64 = address::of(1, 0);
+const PAYEE: u64 = address::of(2, 0);
+const DECIDER: u64 = address::of(8, 0);
+/// An amount that the payee's account 2, which has 100, cannot pay.
+const TOO_MUCH: u128 = 500;
+const CREATED: [S; 2] = [S::Created; 2];
+const REFUSED: [S; 2] = [S::LinkedEventFailed, S::ExceedsCredits];
+
+/// The regions, with the ballot box of their decision cluster.
+struct Bank {
+    world: World,
+    ballots: BallotBox<usize>,
+    now: u64,
+    /// The odds in percent that a message between regions is lost.
+    loss: u64,
+    /// The number of rounds that have waited for another region.
+    trips: usize,
+}
+
+impl Bank {
+    fn new(seed: u64, loss: u64) -> Self {
+        let mut worlds = (1_000 * seed..).map(World::of_regions);
+        let world = worlds.find(|world| world.deciders() == [DECIDER]);
+        Self {
+            world: world.expect("some seed draws it").with_intents(),
+            ballots: BallotBox::default(),
+            now: 0,
+            loss,
+            trips: 0,
+        }
+    }
+
+    fn is_lost(&mut self, group: u64) -> bool {
+        group != PAYER && self.world.below(100) < self.loss
+    }
+
+    /// Delivers a request of the payer's region with the votes that it causes, and returns the answer.
+    fn deliver(&mut self, ask: &Ask) -> Vec<u8> {
+        if self.is_lost(ask.group) {
+            return Vec::new();
+        }
+        let reply = self.world.ask_from(1, ask);
+        for vote in votes::cast(ask.group, ask.operation, &ask.body, &reply) {
+            assert_eq!((ask.group, vote.group), (PAYEE, DECIDER));
+            if !self.is_lost(vote.group) {
+                assert!(self.ballots.count(2, vote.operation, &vote.body, self.now));
+            }
+        }
+        if self.is_lost(ask.group) {
+            Vec::new()
+        } else {
+            reply
+        }
+    }
+
+    /// Runs one round of a coordinator, and returns false if it has ended.
+    fn round(&mut self, sequence: &mut Sequence) -> bool {
+        let asks = sequence.asks();
+        sequence
+            .take_news()
+            .iter()
+            .for_each(|news| drop(self.deliver(news)));
+        let mut answers = vec![Vec::new(); asks.len()];
+        for (at, ask) in asks.iter().enumerate() {
+            if !self.ballots.hold(at, ask.operation, &ask.body, self.now) {
+                answers[at] = self.deliver(ask);
+            }
+        }
+        let mut released = self.ballots.release(self.now);
+        if let Some(due) = self.ballots.next_due() {
+            self.now = due;
+            released.extend(self.ballots.release(due));
+        }
+        for (at, body) in released {
+            answers[at] = self.deliver(&Ask { body, ..asks[at] });
+        }
+        self.trips += usize::from(asks.iter().any(|ask| ask.group != PAYER));
+        sequence.answered(&answers).expect("they fit");
+        !asks.is_empty()
+    }
+
+    fn has(&self, (group, event): &(u64, Transfer)) -> bool {
+        let ledger = &self.world.groups[self.world.at(*group)];
+        ledger.transfer(event.id.get()).is_some()
+    }
+}
+
+/// Returns a payment with the ids `id` and `id + 1`, which takes this amount from an account of the payee.
+fn payment(id: u128, amount: u128) -> Vec<(u64, Transfer)> {
+    let here = transfer(id, (1, 3), 1, 1_000).with_flags(TransferFlags::LINKED);
+    vec![
+        (PAYER, here),
+        (PAYEE, transfer(id + 1, (2, 3), amount, 2_000)),
+    ]
+}
+
+fn coordinator(payments: &[Vec<(u64, Transfer)>], is_shortcut: bool) -> Sequence {
+    let member = |(at, events): (u16, &Vec<(u64, Transfer)>)| {
+        Member::from(Chain {
+            number: numbers::first(1, 7, 1, at, events.iter().map(|one| &one.1)),
+            events: events.clone(),
+            across: Some(Across {
+                home: 1,
+                decider: Some(DECIDER),
+            }),
+        })
+    };
+    let routes = Routes::from([(2, Route::new(DECIDER, is_shortcut))]);
+    Sequence::new((0..).zip(payments).map(member).collect(), 0, &[DECIDER]).by_routes(&routes)
+}
+
+fn statuses(sequence: &Sequence) -> Vec<Vec<S>> {
+    let of = |results: &Vec<CreateResult>| {
+        results
+            .iter()
+            .filter_map(CreateResult::transfer_status)
+            .collect()
+    };
+    sequence.results().iter().map(of).collect()
+}
+
+#[test]
+fn posts_and_refusals_wait_for_other_regions_once_instead_of_twice() {
+    let payments = [payment(1, 5), payment(3, TOO_MUCH), payment(5, 5)];
+    for (is_shortcut, trips) in [(true, 1), (false, 2)] {
+        let (mut bank, mut sequence) = (Bank::new(0, 0), coordinator(&payments, is_shortcut));
+        while bank.round(&mut sequence) {}
+        assert_eq!(statuses(&sequence), [CREATED, REFUSED, CREATED]);
+        assert_eq!((bank.trips, bank.now), (trips, 0));
+        let posted = payments.concat().into_iter().map(|one| bank.has(&one));
+        assert!(posted.eq([true, true, false, false, true, true]));
+        // The refusal has used up the payee's id, as in one group.
+        let mut again = coordinator(&[[payment(9, 1)[0], payment(3, 1)[1]].into()], is_shortcut);
+        while bank.round(&mut again) {}
+        assert_eq!(
+            statuses(&again),
+            [[S::LinkedEventFailed, S::IdAlreadyFailed]]
+        );
+    }
+}
+
+#[test]
+fn a_request_with_another_payee_takes_the_long_path() {
+    let mut bank = Bank::new(0, 0);
+    let local = vec![(PAYER, transfer(9, (1, 3), 1, 1_000))];
+    let mut sequence = coordinator(&[payment(1, 5), local], true);
+    while bank.round(&mut sequence) {}
+    assert_eq!(
+        (statuses(&sequence)[0].as_slice(), bank.trips),
+        (&CREATED[..], 2)
+    );
+}
+
+#[test]
+fn only_the_payee_that_was_named_can_vote() {
+    let (mut bank, mut sequence) = (Bank::new(0, 0), coordinator(&[payment(1, 5)], true));
+    assert!(bank.round(&mut sequence) && bank.round(&mut sequence));
+    let [reserve, decide] = &sequence.asks()[..] else {
+        panic!("the payee and the decider are asked");
+    };
+    let reply = bank.world.ask_from(1, reserve);
+    assert_eq!(reply[0], State::Reserved as u8);
+    let released_by = |voter: u64, sender: u32| {
+        let vote = votes::cast(voter, reserve.operation, &reserve.body, &reply).remove(0);
+        let mut ballots = BallotBox::default();
+        assert!(
+            ballots.count(sender, RESOLVE, &vote.body, 0)
+                && ballots.hold((), RESOLVE, &decide.body, 0)
+        );
+        let (_, body) = ballots.release(0).pop()?;
+        Resolve::read_from_bytes(body.as_bytes())
+            .ok()
+            .map(|one| one.posts.get())
+    };
+    assert_eq!(released_by(PAYEE, 2), Some(1));
+    assert_eq!(released_by(PAYEE, 3), None);
+    assert_eq!(released_by(address::of(3, 0), 3), None);
+    assert_eq!(released_by(address::of(2, 1), 2), None);
+}
+
+/// Lets two coordinators run one request while messages are lost and resolvers interfere. Returns the
+/// number of payments that were made, or the promise that was broken.
+fn compete(seed: u64) -> Result<usize, &'static str> {
+    let mut bank = Bank::new(seed, seed % 4 * 10);
+    let count = 1 + bank.world.below(3);
+    let amount = |bank: &mut Bank| [5, 5, 60, TOO_MUCH][bank.world.below(4) as usize];
+    let payments =
+        Vec::from_iter((0..count).map(|at| payment(1 + 2 * u128::from(at), amount(&mut bank))));
+    let mut both = [true, seed.is_multiple_of(3)]
+        .map(|is_shortcut| (coordinator(&payments, is_shortcut), true));
+    for _ in 0..10_000 {
+        if bank.world.below(25) == 0 {
+            bank.world.now += 60_000_000_000;
+            let group = bank.world.below(bank.world.groups.len() as u64);
+            let is_cut_off = bank.world.below(2) == 0;
+            bank.world.resolve(group as usize, is_cut_off);
+        }
+        let (sequence, runs) = &mut both[bank.world.below(2) as usize];
+        *runs = *runs && bank.round(sequence);
+        if both.iter().all(|(_, runs)| !runs) {
+            break;
+        }
+    }
+    bank.world.settle().map_err(|_| "every intent ends")?;
+    let [first, second] = [0, 1].map(|at| (!both[at].1).then(|| statuses(&both[at].0)));
+    let told = first
+        .filter(|told| second.as_ref() == Some(told))
+        .ok_or("both give the same answer")?;
+    let mut made = 0;
+    for (events, told) in payments.iter().zip(told) {
+        let is_made = told == CREATED;
+        if events.iter().any(|event| bank.has(event) != is_made) {
+            return Err("a payment is whole or absent, as its answer says");
+        }
+        made += usize::from(is_made);
+    }
+    Ok(made)
+}
+
+#[test]
+fn payments_stay_whole_and_are_answered_alike_whatever_is_lost() {
+    let seeds = 0..3_000;
+    let made = seeds
+        .clone()
+        .map(|seed| compete(seed).unwrap_or_else(|promise| panic!("seed {seed}: {promise}")));
+    assert!(made.sum::<usize>() > 2_000);
+    for fault in [
+        Mutant::MissingVoteIsYes,
+        Mutant::ObjectionVotesYes,
+        Mutant::ShortcutUndelegated,
+    ] {
+        plant(Some(fault));
+        assert!(
+            seeds.clone().any(|seed| compete(seed).is_err()),
+            "{fault:?} is not noticed"
+        );
+    }
+}

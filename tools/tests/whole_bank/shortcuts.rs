@@ -1,0 +1,149 @@
+//! Tests the shortcut at real peering ports. The test takes the place of the payer's gateway, because
+//! regions on one machine are too near for the shortcut to gain anything.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use engine::clock::SystemClock;
+use engine::tls::Tls;
+use engine::{Client, GroupId, Layout, NodeAddress};
+use ledger::transfer::Transfer;
+use net::checksum::crc;
+use net::client::{ClientConnection, ClientOptions};
+use net::request::{ReplyHead, RequestHead, Status};
+use transaction::carrier::{Across, Chain};
+use transaction::routes::{Route, Routes};
+use transaction::sequence::Sequence;
+use transaction::{Ask, address, numbers};
+
+use crate::processes::{PATIENCE, until};
+use crate::regions::bank::Bank;
+use crate::whole_bank::{DE, US, until_healthy};
+
+const NORTH: u64 = address::of(9001, 0);
+
+/// The connections of a coordinator in the region `de`.
+struct Coordinator {
+    home: Client,
+    ports: BTreeMap<u32, ClientConnection>,
+    id: u64,
+}
+
+impl Coordinator {
+    fn send(&mut self, ask: &Ask) -> u64 {
+        self.id += 1;
+        let head = RequestHead {
+            id: self.id,
+            operation: ask.operation,
+            ..RequestHead::default()
+        };
+        if let Some(port) = self.ports.get_mut(&address::cluster(ask.group)) {
+            let body = Bytes::from(ask.body.clone());
+            port.send(&head, std::slice::from_ref(&body), crc(&body))
+                .expect("the port is open");
+        }
+        self.id
+    }
+
+    fn answer(&mut self, ask: &Ask, id: u64) -> Bytes {
+        let Some(port) = self.ports.get_mut(&address::cluster(ask.group)) else {
+            return (self
+                .home
+                .request(GroupId(0), ask.operation, ask.body.clone()))
+            .expect("an answer");
+        };
+        loop {
+            let frame = port.receive(PATIENCE).expect("an answer");
+            let head = ReplyHead::decode(&frame.head).expect("a reply");
+            if head.id == id {
+                assert_eq!(head.status, Status::Ok);
+                return Bytes::copy_from_slice(&frame.bulk);
+            }
+        }
+    }
+
+    /// Makes a payment, and returns the number of its rounds that waited for other regions.
+    fn pay(&mut self, transfers: &[Transfer]) -> usize {
+        let chain = Chain {
+            number: numbers::first(49, 7, self.id, 0, transfers.iter()),
+            events: [49, 1]
+                .map(|cluster| address::of(cluster, 0))
+                .into_iter()
+                .zip(transfers.to_vec())
+                .collect(),
+            across: Some(Across {
+                home: 49,
+                decider: Some(NORTH),
+            }),
+        };
+        let routes = Routes::from([(1, Route::new(NORTH, true))]);
+        let (mut sequence, mut trips) = (
+            Sequence::new(vec![chain.into()], 0, &[NORTH]).by_routes(&routes),
+            0,
+        );
+        loop {
+            let asks = sequence.asks();
+            sequence
+                .take_news()
+                .iter()
+                .for_each(|news| _ = self.send(news));
+            if asks.is_empty() {
+                assert!(sequence.results()[0].iter().all(|one| one.is_created()));
+                return trips;
+            }
+            let ids = Vec::from_iter(asks.iter().map(|ask| self.send(ask)));
+            let answers =
+                Vec::from_iter(asks.iter().zip(ids).map(|(ask, id)| self.answer(ask, id)));
+            sequence.answered(&answers).expect("they fit");
+            trips += usize::from(asks.iter().any(|ask| address::cluster(ask.group) != 49));
+        }
+    }
+}
+
+#[test]
+fn the_payee_votes_at_the_decision_cluster_also_after_that_has_restarted() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let mut bank = Bank::open(base.path(), &[("de", 49), ("us", 1)], &[("north", 9001)]);
+    let tls = Tls::open(&base.path().join("bank/region-de")).expect("the region's certificate");
+    let (mut sent, mut id) = (Vec::new(), 0);
+    for _ in 0..2 {
+        until_healthy(&bank);
+        let connect = |at: usize| {
+            let region = &bank.regions[at];
+            let options = ClientOptions {
+                clock: || SystemClock.now().0,
+                ..ClientOptions::new(region.cluster)
+            };
+            let port = ClientConnection::connect_secured(
+                region.nodes[0].peering,
+                options,
+                tls.credentials(),
+            );
+            Some((region.cluster as u32, port.ok()?))
+        };
+        let mut ports = None;
+        until("the ports are open", || {
+            ports = [US, 2].into_iter().map(connect).collect();
+            ports.is_some()
+        });
+        let address = bank.regions[DE].nodes[0].listen;
+        let layout = Layout::new(49, vec![NodeAddress { id: 1, address }], 1, 1);
+        let home = Client::new(layout, u128::from(id) + 1);
+        let mut coordinator = Coordinator {
+            home,
+            ports: ports.expect("just seen"),
+            id,
+        };
+        // A payment whose vote is lost is made too, on the long path.
+        until("a payment takes the shortcut", || {
+            sent.push(bank.payment(1 + sent.len() as u128, DE, &[US], 5));
+            coordinator.pay(&sent[sent.len() - 1]) == 1
+        });
+        id = coordinator.id;
+        bank.start(2, "bank.toml");
+    }
+    assert_eq!(bank.check(&sent), sent.len());
+    until("the node has a route", || {
+        bank.document(DE, &["status", "--bank"])["routes"]["us"]["decider"] == "north"
+    });
+}
