@@ -278,6 +278,7 @@ pub fn sit(candidate: Candidate, others_max: u64) -> Mark {
         stack::FIRST_RULES_SEED,
         stack::FIRST_HORIZON_SEED,
         stack::FIRST_BACKUP_SEED,
+        stack::FIRST_ROUTING_SEED,
         stack::FIRST_SEED,
         actions::FIRST_SEED,
     ]

@@ -21,6 +21,7 @@
 //!   topology, atlas, sites  sites and round-trip times, measured or modelled
 //!   trace, verdict          events and violations
 //! linear                    a linearizability checker for histories without log indexes
+//! studies                   measure elections, flapping leaders and a bank of 2,000 nodes
 //! exam                      tests the checkers with planted bugs
 //! ```
 //!
@@ -90,6 +91,7 @@ mod seen;
 pub mod shrink;
 pub mod sites;
 pub mod stack;
+pub mod studies;
 pub mod survey;
 mod told;
 pub mod topology;

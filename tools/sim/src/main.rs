@@ -4,6 +4,9 @@
 //! - Every hundredth seed is run twice to check determinism. Both runs must be the same, event for
 //!   event.
 
+#[path = "main/study.rs"]
+mod study;
+
 use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -19,6 +22,7 @@ use sim::replay;
 use sim::report::{self, Report};
 use sim::run::{self, Outcome};
 use sim::shrink;
+use sim::studies::Study;
 use sim::trace;
 use sim::verdict::Broken;
 use sim::{atlas, exam};
@@ -31,12 +35,34 @@ const TWICE_ONE_IN: u64 = 100;
 /// The default folder of measured round-trip times, relative to the checkout.
 const MEASURED: &str = "../shared/data/rtt";
 
+#[derive(Parser)]
+#[command(name = "sim")]
+struct Command {
+    #[command(flatten)]
+    arguments: Arguments,
+    /// Measure how a cluster behaves in one fixed situation, instead of injecting random faults.
+    #[arg(long, value_enum, conflicts_with_all = ["seeds", "exam", "campaign", "verb", "topology", "minutes", "faults"])]
+    study: Option<Study>,
+    /// Run the study with nodes that do not adapt to stalling links, for comparison.
+    #[cfg(feature = "mutants")]
+    #[arg(long, requires = "study", conflicts_with = "plant")]
+    without_adaptation: bool,
+}
+
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    let given = Command::parse();
+    let arguments = given.arguments;
     let asked = match asked(&arguments) {
         Ok(asked) => asked,
         Err(error) => return usage(&error),
     };
+    if let Some(study) = given.study {
+        #[cfg(feature = "mutants")]
+        if given.without_adaptation {
+            return study::run(study, &arguments, sim::studies::without_adaptation());
+        }
+        return study::run(study, &arguments, asked.planted);
+    }
     let command = replay::command(&asked, &arguments);
     watch_panics(&command);
     if let Some(seeds_max) = arguments.exam {

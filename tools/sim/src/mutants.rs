@@ -90,7 +90,7 @@ mod list {
         (
             "consensus-forgets-where-a-log-ended",
             Consensus(C::EndForgotten),
-            &[2_000_007],
+            &[2_000_202],
         ),
         ("turn-misses-no-end", Turn(T::EndNotMissed), &[2_000_002]),
         (
@@ -467,6 +467,26 @@ mod list {
             "rules-tell-third-regions",
             Chains(X::CauseTravels),
             &[40_000_000],
+        ),
+        (
+            "shortcut-takes-silence-for-a-vote",
+            Chains(X::MissingVoteIsYes),
+            &[15_000_001],
+        ),
+        (
+            "shortcut-votes-despite-an-objection",
+            Chains(X::ObjectionVotesYes),
+            &[15_000_000],
+        ),
+        (
+            "shortcut-skips-the-delegation",
+            Chains(X::ShortcutUndelegated),
+            &[15_000_026],
+        ),
+        (
+            "map-moves-a-ledger",
+            Chains(X::LedgerMayMove),
+            &[15_000_000],
         ),
         ("books-never-expire", Books(B::ExpiryForgotten), &[0]),
         (

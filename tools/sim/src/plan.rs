@@ -182,6 +182,12 @@ impl Plan {
         self.seed >= crate::stack::FIRST_RULES_SEED
     }
 
+    /// Returns whether payments take shortcuts, and nodes take new maps while they run.
+    pub(crate) const fn has_routes(&self) -> bool {
+        use crate::stack::{FIRST_ROUTING_SEED, FIRST_SEED};
+        self.seed >= FIRST_ROUTING_SEED && self.seed % FIRST_SEED >= FIRST_ROUTING_SEED - FIRST_SEED
+    }
+
     /// Returns the kind of state machine that the replicas use.
     #[must_use]
     pub fn model(&self) -> Model {

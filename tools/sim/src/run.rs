@@ -162,7 +162,8 @@ impl Run {
     }
 }
 
-fn live(world: &mut World, recovered_ns: &mut u64) -> Result<(), Broken> {
+/// Runs a world through its faults, its recovery and the final checks.
+pub(crate) fn live(world: &mut World, recovered_ns: &mut u64) -> Result<(), Broken> {
     world.strike_regions()?;
     world.run_until(world.plan.asked.faulty_ns)?;
     world.calm()?;

@@ -17,6 +17,9 @@
 //! uploader and moment maker. The operator then erases, restores and reconciles clusters
 //! (`disasters`), and `backup_judge` checks the stores. From seed [`FIRST_RULES_SEED`] on, `officers`
 //! put versions of the rules and freeze accounts.
+//!
+//! In the upper half of each of these ranges of seeds, payments take shortcuts, and nodes take new maps
+//! while they run (`maps`).
 
 mod backup_judge;
 mod bank;
@@ -24,6 +27,7 @@ mod caller;
 mod disasters;
 mod judge;
 mod mail;
+mod maps;
 mod moments;
 pub(crate) mod officers;
 mod operator;
@@ -58,6 +62,10 @@ pub const FIRST_BACKUP_SEED: u64 = 20_000_000;
 pub const FIRST_HORIZON_SEED: u64 = 30_000_000;
 /// The first seed whose regions have rules, which change while payments go on.
 pub const FIRST_RULES_SEED: u64 = 40_000_000;
+
+/// The first seed whose payments take shortcuts, and whose nodes take new maps while they run. The same
+/// holds from the middle of each later range on.
+pub const FIRST_ROUTING_SEED: u64 = 15_000_000;
 
 const MILLISECOND: u64 = 1_000_000;
 const SECOND: u64 = 1_000 * MILLISECOND;

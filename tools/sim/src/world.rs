@@ -432,7 +432,7 @@ impl World {
     }
 
     /// Schedules turns for the network's wake-ups.
-    fn wake(&mut self) {
+    pub(crate) fn wake(&mut self) {
         let mut wakes = std::mem::take(&mut self.wakes);
         self.network.take_wakes(&mut wakes);
         let cores = usize::from(self.plan.cores);

@@ -14,3 +14,4 @@ mod shrinking;
 #[path = "../../../tools/tests/skipping.rs"]
 mod skipping;
 mod stack;
+mod studies;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use sim::campaign::Campaign;
 use sim::run;
-use sim::stack::{FIRST_BACKUP_SEED, FIRST_HORIZON_SEED, FIRST_SEED};
+use sim::stack::{FIRST_BACKUP_SEED, FIRST_HORIZON_SEED, FIRST_ROUTING_SEED, FIRST_SEED};
 
 use crate::seeds::assert_unbroken;
 
@@ -19,6 +19,11 @@ fn every_world_answers_truthfully_and_the_operator_takes_every_action() {
     ];
     // Each world runs twice.
     run_until_all_happened(FIRST_SEED, 22, &actions);
+}
+
+#[test]
+fn shortcuts_and_new_maps_keep_every_answer_truthful() {
+    run_until_all_happened(FIRST_ROUTING_SEED, 11, &["map-changed", "wrong-map-given"]);
 }
 
 #[test]

@@ -86,8 +86,24 @@ impl Bank {
         }
     }
 
+    /// Returns a map in which the first two regions have each other's ledgers, if there are two.
+    pub(super) fn map_with_exchanged_ledgers(&self, topology: &Topology) -> Option<Arc<Regions>> {
+        let exchanged = |cluster| if cluster < 2 { 1 - cluster } else { cluster };
+        (self.keepers() > 1).then(|| self.map_with(topology, self.clusters.len(), exchanged))
+    }
+
     /// Returns the map of the first `count` clusters.
     fn map_of(&self, topology: &Topology, count: usize) -> Arc<Regions> {
+        self.map_with(topology, count, |cluster| cluster)
+    }
+
+    /// Returns a map like `map_of`, in which each cluster has the ledgers of the one that `owner` names.
+    fn map_with(
+        &self,
+        topology: &Topology,
+        count: usize,
+        owner: fn(usize) -> usize,
+    ) -> Arc<Regions> {
         let mut text = "patience = '3s'\n".to_owned();
         for (cluster, &(groups, decides)) in self.clusters[..count].iter().enumerate() {
             let ports = (1..=topology.clusters[cluster].sites.len())
@@ -102,7 +118,10 @@ impl Bank {
                 text += "decides = true\n";
                 continue;
             }
-            let first = ledger(Scope { cluster, group: 0 });
+            let first = ledger(Scope {
+                cluster: owner(cluster),
+                group: 0,
+            });
             let last = first + groups as u32 - 1;
             _ = writeln!(text, "ledgers = ['{first}..{last}']");
             text += &self.account_lines(cluster, count.min(self.keepers()));

@@ -259,7 +259,9 @@ impl Stack {
         let is_due = |_: &usize, _: &mut _| world.is_calm || self.chance.permille(300);
         for (node, _) in Vec::from_iter(self.disasters.outdated.extract_if(.., is_due)) {
             world.note_action(node, "map-changed");
-            if world.is_calm {
+            if world.plan.has_routes() {
+                self.give_map(world, node)?;
+            } else if world.is_calm {
                 self.start_process(world, node);
             } else {
                 world.end(node, Ending::Killed, "gets a new map");

@@ -6,7 +6,8 @@
 //! | `cluster-copied` | All nodes of a cluster are stopped, and their disks are copied. |
 //! | `cluster-restored` | All nodes of a cluster are stopped, and get the disks of the last copy. |
 //! | `cluster-founded-again` | All nodes of a cluster are stopped, and get empty disks. |
-//! | `map-changed` | One node restarts with a map that adds a region and the decision clusters. |
+//! | `map-changed` | One node gets a map that adds a region and the decision clusters. |
+//! | `wrong-map-given` | One running node is given a map that moves ledgers. |
 //! | `region-cut` | A cluster and its clients are cut off for some seconds. |
 //! | `decider-dead` | In a world without faults, the first decision cluster is never reachable. |
 //!
@@ -125,11 +126,17 @@ impl Stack {
         }
         if world.is_calm {
             for node in std::mem::take(&mut self.operator.outdated) {
-                self.start_process(world, node);
+                match world.plan.has_routes() {
+                    true => self.give_map(world, node)?,
+                    false => self.start_process(world, node),
+                }
             }
             return Ok(());
         }
         world.probe_health(&mut self.chance);
+        if world.plan.has_routes() && self.chance.permille(30) {
+            self.give_wrong_map(world)?;
+        }
         if let Some(decider) = self.operator.dead_decider.take() {
             world.cut_off(decider, "decider-dead", world.plan.asked.faulty_ns);
         }
@@ -146,7 +153,7 @@ impl Stack {
             Action::FoundAgain => {}
             Action::Erase => self.erase(world, cluster)?,
             Action::TrialRestore => self.begin_trial(world, cluster)?,
-            Action::ChangeMap => self.change_map(world),
+            Action::ChangeMap => self.change_map(world)?,
             Action::CutRegion => world.cut_off(
                 cluster,
                 "region-cut",
@@ -156,14 +163,18 @@ impl Stack {
         Ok(())
     }
 
-    fn change_map(&mut self, world: &mut World) {
+    fn change_map(&mut self, world: &mut World) -> Result<(), Broken> {
         let outdated = Vec::from_iter(self.operator.outdated.iter().copied());
         if !outdated.is_empty() {
             let node = self.chance.pick(&outdated);
             self.operator.outdated.remove(&node);
             world.note_action(node, "map-changed");
+            if world.plan.has_routes() {
+                return self.give_map(world, node);
+            }
             world.end(node, Ending::Killed, "gets a new map");
         }
+        Ok(())
     }
 
     /// Restores a cluster from its copy if any cluster has one. Otherwise makes a copy of

@@ -11,14 +11,16 @@ use net::request::{ReplyHead, RequestHead};
 use net::tigerbeetle::message::Announced;
 use raft::ids::Time;
 use transaction::regions::Regions;
+use transaction::regions::harm::Harm;
 
+use crate::chance::Chance;
 use crate::clock::WALL_START_NS;
-use crate::stack::Actor;
 use crate::stack::mail::{Letter, Mail};
 use crate::stack::moments::Moments;
 use crate::stack::reconciliation::Reconciliation;
 use crate::stack::services::{Services, Target};
 use crate::stack::wires::Wires;
+use crate::stack::{Actor, maps};
 use crate::transport;
 use crate::world::World;
 
@@ -29,8 +31,8 @@ pub(super) struct Process {
     start: u64,
     /// The number of nodes in the local cluster.
     members: usize,
-    /// The nodes of other regions, in the order of this process's map, each with its cluster's
-    /// number.
+    /// The nodes of other regions, in the order in which this process's maps have named them, each with its
+    /// cluster's number.
     ports: Vec<(u32, usize)>,
     wires: Wires,
     coordinator: Coordinator,
@@ -52,28 +54,56 @@ impl Process {
         let cluster = node.cluster_number;
         let layout = Layout::new(cluster, addresses.collect(), world.plan.cores, node.groups);
         let mut coordinator = Coordinator::new(layout, node.id.0 as usize - 1, Arc::default());
-        let mut ports = Vec::new();
         if let Some(map) = &map {
             coordinator = coordinator.in_region(map);
-            let regions = map.all.iter().enumerate();
-            for (at, other) in regions.filter(|(at, _)| *at != node.cluster) {
-                let nodes = world.nodes_of(at).into_iter();
-                ports.extend(nodes.map(|node| (other.cluster as u32, node.number)));
-            }
         }
-        Self {
+        let mut process = Self {
             node: number,
             start,
             members: node.members.len(),
-            ports,
+            ports: Vec::new(),
             wires: Wires::towards(world, number, node),
             coordinator,
             effects: Vec::new(),
-            services: Services::new(world, number, map),
+            services: Services::new(world, number),
             moments: world.plan.has_backup().then(Moments::default),
             reconciliation: None,
             sweep_at: 0,
+        };
+        if let Some(map) = &map {
+            process.take_map(world, map, &mut Chance::new(start));
         }
+        process
+    }
+
+    /// Takes a new map unless the production rule finds harm in it.
+    pub(super) fn offer_map(
+        &mut self,
+        world: &World,
+        new: &Arc<Regions>,
+        chance: &mut Chance,
+    ) -> Result<(), Harm> {
+        let (old, own) = (self.services.map(), world.nodes[self.node].cluster_number);
+        // No map of a world drops a decision cluster, so it does not matter which ones are awaited.
+        old.expect("it has had a map")
+            .check_change(new, own, |_| true)?;
+        self.take_map(world, new, chance);
+        Ok(())
+    }
+
+    fn take_map(&mut self, world: &World, map: &Arc<Regions>, chance: &mut Chance) {
+        let own = world.nodes[self.node].cluster;
+        for (at, other) in map.all.iter().enumerate().filter(|(at, _)| *at != own) {
+            for node in world.nodes_of(at) {
+                let port = (other.cluster as u32, node.number);
+                if !self.ports.contains(&port) {
+                    self.ports.push(port);
+                }
+            }
+        }
+        self.coordinator
+            .change_map(map, maps::routes(world, map, chance));
+        self.services.take_map(map);
     }
 
     fn actor(&self) -> Actor {
@@ -157,7 +187,7 @@ impl Process {
                     .serve(region, (from, start), head, &body, now.0);
             }
             Letter::Answer { start, head, body } if start == self.start => {
-                let port = self.ports.iter().find(|port| port.1 == sender as usize);
+                let port = self.ports.iter().rfind(|port| port.1 == sender as usize);
                 self.answer(port.expect("it was asked").0, &head, body, now);
             }
             Letter::Refused { start, id } if start == self.start => {
@@ -211,6 +241,11 @@ impl Process {
                     let ports = self.ports.iter().filter(|(known, _)| *known == cluster);
                     if let Some(port) = ports.cycle().nth(tries) {
                         self.ask_port(*port, head, body, now.0, mail);
+                    }
+                }
+                Target::AllPorts(cluster) => {
+                    for port in self.ports.iter().filter(|(known, _)| *known == cluster) {
+                        self.ask_port(*port, head, body.clone(), now.0, mail);
                     }
                 }
             }

@@ -18,6 +18,7 @@ use transaction::history_check::{HistoryCheck, Inquiry};
 use transaction::regions::Regions;
 use transaction::resolver::{Home, PATIENCE_NS, Resolver};
 use transaction::versions::VersionCarrier;
+use transaction::votes::{self, BallotBox};
 use transaction::{Ask, address, decisions};
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, IntoBytes};
@@ -44,6 +45,17 @@ pub(super) enum Target {
         cluster: u32,
         tries: usize,
     },
+    /// Every peering port of a decision cluster, for votes.
+    AllPorts(u32),
+}
+
+/// A request of another region, without its body.
+#[derive(Clone, Copy)]
+struct Visitor {
+    /// The index of its region.
+    from: usize,
+    asker: (Actor, u64),
+    head: RequestHead,
 }
 
 enum Work {
@@ -54,6 +66,7 @@ enum Work {
         asker: (Actor, u64),
         head: RequestHead,
         verdicts: Vec<Verdict>,
+        body: Vec<u8>,
     },
     /// Queries the node's own cores for groups with open transactions.
     ListUnfinished,
@@ -92,6 +105,7 @@ pub(super) struct Services {
     cores: u16,
     map: Option<Arc<Regions>>,
     is_founded: bool,
+    ballots: BallotBox<Visitor>,
     checks: Vec<HistoryCheck>,
     carrier: VersionCarrier,
     has_rules: bool,
@@ -106,17 +120,17 @@ pub(super) struct Services {
 }
 
 impl Services {
-    pub(super) fn new(world: &World, node: usize, map: Option<Arc<Regions>>) -> Self {
+    pub(super) fn new(world: &World, node: usize) -> Self {
         let node = &world.nodes[node];
         let cluster = node.cluster_number;
-        let own = map.as_ref().and_then(|map| map.of_cluster(cluster as u32));
         Self {
             cluster,
             place: node.id.0 as usize - 1,
             members: node.members.len(),
             cores: world.plan.cores,
-            is_founded: own.is_none_or(|own| !own.decides),
-            map,
+            is_founded: true,
+            ballots: BallotBox::default(),
+            map: None,
             checks: (0..node.groups)
                 .map(|group| HistoryCheck::new(cluster as u32, group))
                 .collect(),
@@ -131,6 +145,16 @@ impl Services {
             requests: Vec::new(),
             letters: Vec::new(),
         }
+    }
+
+    pub(super) fn map(&self) -> Option<&Regions> {
+        self.map.as_deref()
+    }
+
+    /// Takes a map. A decision cluster then first creates the accounts of its regions.
+    pub(super) fn take_map(&mut self, map: &Arc<Regions>) {
+        self.is_founded = (map.of_cluster(self.cluster as u32)).is_none_or(|own| !own.decides);
+        self.map = Some(Arc::clone(map));
     }
 
     pub(super) const fn has_asked(id: u64) -> bool {
@@ -173,6 +197,7 @@ impl Services {
                 None => {}
             }
         }
+        self.release_held(now);
         if now >= self.round_at {
             self.round_at = now + ROUND_NS;
             self.begin_round(now);
@@ -227,6 +252,25 @@ impl Services {
         body: &[u8],
         now: u64,
     ) {
+        let visitor = Visitor { from, asker, head };
+        let sender = self.map.as_ref().and_then(|map| map.all.get(from));
+        if sender
+            .is_some_and(|one| (self.ballots).count(one.cluster as u32, head.operation, body, now))
+            || self.ballots.hold(visitor, head.operation, body, now)
+        {
+            return self.release_held(now);
+        }
+        self.admit(visitor, body, now);
+    }
+
+    fn release_held(&mut self, now: u64) {
+        for (visitor, body) in self.ballots.release(now) {
+            self.admit(visitor, &body, now);
+        }
+    }
+
+    /// Passes what the peering policy allows of a request to its group.
+    fn admit(&mut self, Visitor { from, asker, head }: Visitor, body: &[u8], now: u64) {
         let Some(map) = self.map.clone().filter(|_| self.is_founded) else {
             return;
         };
@@ -237,11 +281,11 @@ impl Services {
         };
         let verdicts = Border { regions: &map, own }.judge(from, head.group, head.operation, body);
         let verdicts = verdicts.expect("other regions send valid requests");
-        let body = border::passed(&verdicts);
+        let passed = border::passed(&verdicts);
         let ask = Ask {
             group: head.group,
-            operation: border::operation_for(head.operation, &body),
-            body,
+            operation: border::operation_for(head.operation, &passed),
+            body: passed,
         };
         let asks = Vec::from_iter(Some(ask).filter(|ask| !ask.body.is_empty()));
         self.begin(
@@ -249,6 +293,7 @@ impl Services {
                 asker,
                 head,
                 verdicts,
+                body: body.to_vec(),
             },
             asks,
             now,
@@ -372,22 +417,20 @@ impl Services {
                 }
             }
             Work::Serve {
-                asker: (to, start),
+                asker,
                 head,
                 verdicts,
+                body,
             } => {
                 let own = self
-                    .map
-                    .as_ref()
+                    .map()
                     .and_then(|map| map.of_cluster(self.cluster as u32));
-                let body = border::reply(
+                let reply = border::reply(
                     &verdicts,
                     &mut { first },
                     own.is_some_and(|own| own.decides),
                 );
-                let (head, body) = (head.reply(Status::Ok), body.into());
-                self.letters
-                    .push((to, Letter::Answer { start, head, body }));
+                self.reply(asker, (head, &body), reply);
             }
             Work::ListUnfinished => {
                 let pairs = answers
@@ -419,6 +462,32 @@ impl Services {
                 self.begin(Work::Mark, Vec::from_iter(mark), now);
             }
         }
+    }
+
+    /// Answers another region's request, and sends the votes that it has asked for.
+    fn reply(
+        &mut self,
+        (to, start): (Actor, u64),
+        (head, body): (RequestHead, &[u8]),
+        reply: Vec<u8>,
+    ) {
+        for votes in votes::cast(
+            address::of(self.cluster, head.group),
+            head.operation,
+            body,
+            &reply,
+        ) {
+            let head = RequestHead {
+                id: FIRST_ID,
+                operation: votes.operation,
+                ..RequestHead::default()
+            };
+            let target = Target::AllPorts(address::cluster(votes.group));
+            self.requests.push((target, head, votes.body.into()));
+        }
+        let (head, body) = (head.reply(Status::Ok), reply.into());
+        self.letters
+            .push((to, Letter::Answer { start, head, body }));
     }
 
     /// Begins a round of the resolver for a group at the group's time, unless one is under way.

@@ -176,6 +176,10 @@ pub(super) fn focus(planted: &Planted) -> Option<(World, &'static [Action])> {
             ((2, 1, 1, Faults::Mild), &[Action::ChangeMap])
         }
         Books(B::WithdrawsAfterDelegation) => ((2, 1, 1, Faults::Mild), &[Action::CutRegion]),
+        Chains(X::MissingVoteIsYes | X::ShortcutUndelegated) => {
+            ((2, 1, 1, Faults::Mild), &[Action::CutRegion])
+        }
+        Chains(X::ObjectionVotesYes | X::LedgerMayMove) => ((2, 1, 1, Faults::None), &[]),
         Chains(X::SilentDeciderKept) => ((2, 1, 2, Faults::None), &[]),
         // Within a cluster, a chain that gives up is tried again.
         Chains(X::HolderNotAwaited) => ((2, 1, 0, Faults::None), &[]),

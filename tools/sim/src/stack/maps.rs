@@ -1,0 +1,87 @@
+//! Gives running nodes new maps and routes, and checks the maps that they then use.
+//!
+//! - A node takes every map that the operator has written correctly, without a restart.
+//! - Whatever it is given, its map sends each ledger that it knows to the region that has the accounts.
+
+use transaction::address;
+use transaction::regions::Regions;
+use transaction::routes::{Route, Routes};
+
+use crate::chance::Chance;
+use crate::stack::Stack;
+use crate::stack::backup_judge::broken;
+use crate::stack::bank::ledger;
+use crate::verdict::{Broken, Scope};
+use crate::world::World;
+
+const PROMISE: &str = "a running node takes correct maps, and no others";
+
+/// Draws the routes that a node's survey might find. Nodes differ in them, as noise lets them do. A survey
+/// chooses no decider that is down, which the first one is in worlds without faults.
+pub(super) fn routes(world: &World, map: &Regions, chance: &mut Chance) -> Routes {
+    let deciders = Vec::from_iter(map.all.iter().filter(|region| region.decides));
+    let Some(last) = deciders.last().filter(|_| world.plan.has_routes()) else {
+        return Routes::new();
+    };
+    let route = |payee: &transaction::regions::Region| {
+        let is_unusual = !world.plan.asked.faults.is_empty() && chance.permille(200);
+        let decider = if is_unusual {
+            chance.pick(&deciders)
+        } else {
+            last
+        };
+        let route = Route::new(address::of(decider.cluster, 0), chance.permille(800));
+        (payee.cluster as u32, route)
+    };
+    map.all
+        .iter()
+        .filter(|region| !region.decides)
+        .map(route)
+        .collect()
+}
+
+impl Stack {
+    /// Gives a node the bank's present map. A node that is down reads it at its next start.
+    pub(super) fn give_map(&mut self, world: &World, node: usize) -> Result<(), Broken> {
+        let (Some(process), Some(map)) = (&mut self.processes[node], self.bank.map(false)) else {
+            return Ok(());
+        };
+        let cluster = world.nodes[node].cluster;
+        // The process of an erased cluster is dropped only at its next turn.
+        let is_running = world.nodes[node].is_up();
+        match process.offer_map(world, &map, &mut self.chance) {
+            Err(harm) if is_running => Err(broken(
+                PROMISE,
+                cluster,
+                format!("it has refused one: {harm}"),
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Gives a random node a map in which two regions have exchanged their ledgers by mistake.
+    pub(super) fn give_wrong_map(&mut self, world: &mut World) -> Result<(), Broken> {
+        let node = self.chance.place(world.nodes.len());
+        let wrong = self
+            .bank
+            .map_with_exchanged_ledgers(&world.plan.asked.topology);
+        let (Some(process), Some(wrong)) = (&mut self.processes[node], wrong) else {
+            return Ok(());
+        };
+        world.note_action(node, "wrong-map-given");
+        // The judge below looks at the map that is in force afterwards, not at this answer.
+        let _ = process.offer_map(world, &wrong, &mut self.chance);
+        let map = process.services.map().expect("it has had a map");
+        let keeper = |cluster| map.keeper_of(ledger(Scope { cluster, group: 0 }));
+        match (0..self.bank.keepers())
+            .find(|cluster| keeper(*cluster).is_some_and(|found| found != *cluster))
+        {
+            Some(cluster) => Err(broken(
+                PROMISE,
+                cluster,
+                "its ledger is sent to another region",
+            )),
+            None => Ok(()),
+        }
+    }
+}

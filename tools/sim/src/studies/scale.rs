@@ -1,0 +1,145 @@
+//! The study of a bank of the mission's size.
+//!
+//! The clusters of a map are repeated until they have enough nodes. After a quiet time under load, the
+//! leaders of all clusters lose their power at the same moment. The run then ends like any other, with
+//! recovery and the final checks.
+
+use serde::Serialize;
+
+use super::{MILLISECOND, SECOND, Times, in_quiet_world};
+use crate::node::Ending;
+use crate::plan::Planted;
+use crate::run;
+use crate::topology::Topology;
+use crate::verdict::{Broken, Scope};
+use crate::world::World;
+
+/// The time until all clusters have leaders, and have measured their round trips.
+const START_NS: u64 = 8 * SECOND;
+const QUIET_NS: u64 = 5 * SECOND;
+const FAILOVER_NS_MAX: u64 = 14 * SECOND;
+/// The requests per second to each cluster.
+const RATE: u64 = 5;
+
+/// The figures of one run.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Figures {
+    /// The number of sites that have nodes.
+    pub sites: usize,
+    /// The number of clusters.
+    pub clusters: usize,
+    /// The number of nodes.
+    pub nodes: usize,
+    /// The bytes per second that a node sends to other nodes in the quiet time, on average.
+    pub sent_per_second_mean: u64,
+    /// The same for the node that sends most.
+    pub sent_per_second_most: u64,
+    /// The memory of the largest process, in bytes.
+    pub memory_bytes_most: u64,
+    /// The elections in the quiet time.
+    pub needless_elections: u64,
+    /// The time from the loss of a leader's power to its successor's first commit.
+    pub failover: Times,
+    /// The number of requests that were answered and checked.
+    pub answered: usize,
+}
+
+impl std::fmt::Display for Figures {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (nodes, clusters, sites) = (self.nodes, self.clusters, self.sites);
+        let (mean, most) = (self.sent_per_second_mean, self.sent_per_second_most);
+        writeln!(f, "{nodes} nodes in {clusters} clusters at {sites} sites")?;
+        writeln!(
+            f,
+            "sent by a node      {mean} bytes a second on average, and {most} at most"
+        )?;
+        writeln!(
+            f,
+            "memory of a node    {} bytes at most",
+            self.memory_bytes_most
+        )?;
+        writeln!(f, "needless elections  {}", self.needless_elections)?;
+        writeln!(f, "failover            {}", self.failover)?;
+        writeln!(f, "answered            {} requests", self.answered)
+    }
+}
+
+/// Runs the study once on this map, with at least `nodes` nodes.
+///
+/// # Errors
+/// Returns the first violation.
+pub fn run(
+    seed: u64,
+    planted: Planted,
+    mut map: Topology,
+    nodes: usize,
+) -> Result<Figures, Broken> {
+    let once = map.clusters.clone();
+    while map.nodes() < nodes {
+        map.clusters.extend_from_slice(&once);
+    }
+    let used = map.clusters.iter().flat_map(|cluster| &cluster.sites);
+    let (sites, clusters) = (
+        std::collections::BTreeSet::from_iter(used).len(),
+        map.clusters.len(),
+    );
+    in_quiet_world((seed, planted), map, (1, RATE), |world| {
+        world.run_until(START_NS)?;
+        let (before, elections) = (world.sent_to_peers(), world.judges.elections);
+        world.run_until(START_NS + QUIET_NS)?;
+        let sent = world.sent_to_peers().into_iter().zip(before);
+        let sent = Vec::from_iter(sent.map(|(now, before)| (now - before) * SECOND / QUIET_NS));
+        let needless_elections = world.judges.elections - elections;
+        let failover = world.replace_all_leaders(clusters)?;
+        world.plan.asked.faulty_ns = world.now;
+        run::live(world, &mut 0)?;
+        Ok(Figures {
+            sites,
+            clusters,
+            nodes: sent.len(),
+            sent_per_second_mean: sent.iter().sum::<u64>() / sent.len() as u64,
+            sent_per_second_most: sent.iter().copied().max().unwrap_or(0),
+            memory_bytes_most: world.memory_max.1,
+            needless_elections,
+            failover,
+            answered: world.history.done.len(),
+        })
+    })
+}
+
+impl World {
+    /// Returns the bytes that each node has sent to the other nodes of its cluster.
+    fn sent_to_peers(&self) -> Vec<u64> {
+        let sent = |node: &crate::node::Node| {
+            let peers = node.members.iter();
+            peers
+                .map(|peer| self.network.carried(node.number, *peer))
+                .sum()
+        };
+        self.nodes.iter().map(sent).collect()
+    }
+
+    fn replace_all_leaders(&mut self, clusters: usize) -> Result<Times, Broken> {
+        let (mut open, mut times) = (Vec::new(), Vec::new());
+        for cluster in 0..clusters {
+            let (scope, waited_ms) = (Scope { cluster, group: 0 }, self.now / MILLISECOND);
+            let vacancy = self.stop_leader(scope, Ending::PowerLoss);
+            let vacancy = vacancy.ok_or(Broken::NotLive { scope, waited_ms })?;
+            open.push((vacancy, self.nodes_of(cluster)[0].members.clone()));
+        }
+        while let Some((first, _)) = open.first() {
+            if self.now - first.since > FAILOVER_NS_MAX {
+                let (scope, waited_ms) = (first.scope, FAILOVER_NS_MAX / MILLISECOND);
+                return Err(Broken::NotLive { scope, waited_ms });
+            }
+            self.run_until(self.now + 5 * MILLISECOND)?;
+            open.retain(|(vacancy, members)| {
+                let time = self.failover_ns(vacancy, members);
+                times.extend(time);
+                time.is_none()
+            });
+        }
+        Ok(Times::of(times))
+    }
+}
