@@ -65,6 +65,9 @@ const WAITING_PER_REGION: usize = 256;
 const WORKERS: u64 = 16;
 /// How often a thread checks whether it has to end.
 const LOOK: Duration = Duration::from_secs(1);
+/// The time by which a decision on the shortcut follows its reservation at least. Different workers send
+/// the two, and a decision that comes first costs another commit.
+const HEAD_START_NS: u64 = 3_000_000;
 /// Minimum time between two log lines about refused requests.
 const TOLD_EVERY_NS: u64 = 10_000_000_000;
 
@@ -202,8 +205,9 @@ struct Port {
     /// The number of unanswered requests of each remote region, by its cluster.
     waiting: BTreeMap<u64, usize>,
     rates: Rates,
-    /// The votes and the requests that wait for them, each with its connection and its region's cluster.
-    ballots: BallotBox<(ConnectionId, u64, RequestHead)>,
+    /// The votes and the requests that wait for them, each with its connection, its region's cluster and
+    /// the time of its arrival.
+    ballots: BallotBox<(ConnectionId, u64, RequestHead, Time)>,
     vote_senders: VoteSenders,
     told_at: Option<Time>,
 }
@@ -272,6 +276,7 @@ impl Port {
         };
         let (body, now) = (&frame.bulk, SystemClock.now().0);
         let decides = map.all[self.own()].decides;
+        let asker = (connection, from.cluster, head, Time(now));
         let waiting = self.waiting.entry(from.cluster).or_default();
         if head.operation == operation::RESOLVE && body.is_empty() {
             let report = self.region.findings().report.clone();
@@ -284,10 +289,10 @@ impl Port {
             // A vote gets no answer.
         } else if decides
             && *waiting < WAITING_PER_REGION
-            && (self.ballots).hold((connection, from.cluster, head), head.operation, body, now)
+            && self.ballots.hold(asker, head.operation, body, now)
         {
             *waiting += 1;
-        } else if let Err(status) = self.take(connection, from, &head, body) {
+        } else if let Err(status) = self.take(connection, from, &head, body, None) {
             self.answer(connection, &head, status, Bytes::new());
         }
     }
@@ -295,10 +300,12 @@ impl Port {
     /// Passes on the requests whose votes have come, or whose time is up.
     fn release_held(&mut self) {
         let map = Arc::clone(self.region.map());
-        for ((connection, cluster, head), body) in self.ballots.release(SystemClock.now().0) {
+        for (asker, body) in self.ballots.release(SystemClock.now().0) {
+            let (connection, cluster, head, arrived) = asker;
+            let not_before = Some(arrived.plus(HEAD_START_NS));
             self.waits_no_longer(cluster);
             let taken = match map.of_cluster(cluster as u32) {
-                Some(from) => self.take(connection, from, &head, &body.into()),
+                Some(from) => self.take(connection, from, &head, &body.into(), not_before),
                 None => Err(Status::Unavailable),
             };
             if let Err(status) = taken {
@@ -320,6 +327,7 @@ impl Port {
         from: &regions::Region,
         head: &RequestHead,
         body: &Bytes,
+        not_before: Option<Time>,
     ) -> Result<(), Status> {
         if head.group >= self.groups {
             let (region, group) = (&from.name, head.group);
@@ -375,6 +383,7 @@ impl Port {
             passed: passed(&verdicts),
             decides: border.own.decides,
             verdicts,
+            not_before,
         };
         *waiting += 1;
         self.queue.push(

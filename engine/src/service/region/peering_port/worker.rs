@@ -8,12 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use ledger::capacity::Reserved;
 use ledger::instruction::operation;
-use ledger::transaction::reserves;
+use ledger::transaction::{Answer, State, reserves};
 use mio::Waker;
 use net::request::{RequestHead, Status};
 use net::transport::ConnectionId;
 use raft::caller::Caller;
-use raft::ids::GroupId;
+use raft::ids::{GroupId, Time};
 use transaction::border::{self, Verdict};
 use transaction::regions::Regions;
 use transaction::{Ask, address, decisions, votes};
@@ -43,6 +43,8 @@ pub(super) struct Question {
     pub(super) passed: Vec<u8>,
     /// True if the local cluster is a decision cluster.
     pub(super) decides: bool,
+    /// For a decision on the shortcut, the time by which its reservation is probably in the log.
+    pub(super) not_before: Option<Time>,
 }
 
 /// The answer to a remote region's request.
@@ -143,9 +145,11 @@ impl Worker {
             .copied()
             .collect();
         let (group, body) = (GroupId(head.group), Bytes::from(body));
-        let answered = match body.is_empty() {
-            true => Ok(Bytes::new()),
-            false => self.client.request(group, operation, body.clone()),
+        let not_before = together.iter().filter_map(|one| one.not_before).max();
+        let answered = match (body.is_empty(), not_before) {
+            (true, _) => Ok(Bytes::new()),
+            (false, None) => self.client.request(group, operation, body.clone()),
+            (false, Some(time)) => self.decide(group, &body, time),
         };
         let answered = match answered {
             // A leader of an older version does not know the read-only operation that was
@@ -170,6 +174,24 @@ impl Worker {
         }
         // Waking fails only if the kernel's counter is full, and then the port wakes anyway.
         let _ = self.waker.wake();
+    }
+
+    /// Sends decisions on the shortcut, and repeats them if one has overtaken its reservation.
+    fn decide(
+        &mut self,
+        group: GroupId,
+        body: &Bytes,
+        not_before: Time,
+    ) -> Result<Bytes, ClientError> {
+        std::thread::park_timeout(Duration::from_nanos(not_before.since(SystemClock.now())));
+        let mut send = || self.client.request(group, operation::RESOLVE, body.clone());
+        let reply = send()?;
+        let answers = <[Answer]>::ref_from_bytes(&reply).unwrap_or_default();
+        let is_unknown = |answer: &Answer| answer.state.get() == State::Unknown as u32;
+        match answers.iter().any(is_unknown) {
+            true => send(),
+            false => Ok(reply),
+        }
     }
 
     /// Returns whether `events` more reservations of a remote cluster fit into its share of a
