@@ -191,9 +191,8 @@ impl Start<'_> {
             addresses,
             security,
             counters,
-            backup,
-            stale_reads_ms,
             writer,
+            ..
         } = self;
         descriptors::raise_limit();
         let folder = Folder::open(dir, options.cluster)?;
@@ -206,7 +205,7 @@ impl Start<'_> {
         tell_start(&notices, layout, listen, options, dir);
         let gateway = options.tigerbeetle.as_ref();
         let mut report = Report::new(&security, layout, listen, gateway, &counters);
-        report.backup = backup;
+        report.backup = self.backup;
         report.tell(&notices);
         let lookup = look_up(&addresses, node, notices)?;
         let (cpus, claims) = cpus::choose(layout, node, options, dir)?;
@@ -231,16 +230,9 @@ impl Start<'_> {
         let cores = Cores::start(options.io, configs.collect())?;
         let gateway = options.tigerbeetle.as_ref().map(|gateway| {
             let (stopper, layout) = (cores.stopper(), (layout, Some(lookup)));
-            let abroad = plan.abroad;
+            let reach = Reach::new(plan.abroad, self.stale_reads_ms);
             Gateway::open_among(
-                (
-                    gateway,
-                    plan.of_gateway,
-                    Reach {
-                        abroad,
-                        stale_reads_ms,
-                    },
-                ),
+                (gateway, plan.of_gateway, reach),
                 layout,
                 node,
                 awake_ns,

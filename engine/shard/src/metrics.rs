@@ -6,6 +6,7 @@ pub(crate) mod health;
 pub mod incident;
 pub mod kinds;
 pub mod notice;
+pub(crate) mod outages;
 pub mod places;
 pub mod report;
 pub(crate) mod space_progress;

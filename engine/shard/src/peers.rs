@@ -15,7 +15,6 @@ pub(crate) mod directory;
 pub(crate) mod distances;
 pub mod encryption;
 pub(crate) mod inquiry;
-pub(crate) mod outages;
 pub mod packet;
 pub(crate) mod peer_fetch;
 pub mod placement;

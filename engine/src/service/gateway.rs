@@ -85,6 +85,15 @@ pub(crate) struct Reach {
     pub(crate) stale_reads_ms: Option<u32>,
 }
 
+impl Reach {
+    pub(crate) const fn new(abroad: Option<Abroad>, stale_reads_ms: Option<u32>) -> Self {
+        Self {
+            abroad,
+            stale_reads_ms,
+        }
+    }
+}
+
 /// A running gateway. Dropping it stops the gateway and joins its thread.
 #[derive(Debug)]
 pub struct Gateway {

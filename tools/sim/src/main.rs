@@ -49,19 +49,25 @@ struct Command {
     without_adaptation: bool,
 }
 
+impl Command {
+    fn planted_in_study(&self, asked: &Asked) -> Planted {
+        #[cfg(feature = "mutants")]
+        if self.without_adaptation {
+            return sim::studies::without_adaptation();
+        }
+        asked.planted
+    }
+}
+
 fn main() -> ExitCode {
     let given = Command::parse();
-    let arguments = given.arguments;
+    let arguments = given.arguments.clone();
     let asked = match asked(&arguments) {
         Ok(asked) => asked,
         Err(error) => return usage(&error),
     };
     if let Some(study) = given.study {
-        #[cfg(feature = "mutants")]
-        if given.without_adaptation {
-            return study::run(study, &arguments, sim::studies::without_adaptation());
-        }
-        return study::run(study, &arguments, asked.planted);
+        return study::run(study, &arguments, given.planted_in_study(&asked));
     }
     let command = replay::command(&asked, &arguments);
     watch_panics(&command);

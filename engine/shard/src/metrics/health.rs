@@ -13,7 +13,7 @@
 use net::envelope::Fitness;
 use raft::ids::Time;
 
-use crate::peers::outages::{Links, Outages};
+use crate::metrics::outages::{Links, Outages};
 
 /// The number of recent heartbeats over which the median is taken.
 const HEARTBEATS: usize = 16;

@@ -7,11 +7,11 @@ use wal::Device;
 
 use crate::clock::Clock;
 use crate::metrics::health::is_unwell_beside;
+use crate::metrics::outages::Links;
 use crate::mutants::{Mutant, is_planted};
 use crate::peers::Peer;
 use crate::peers::balance::Standing;
 use crate::peers::cluster_time::AgreedClock;
-use crate::peers::outages::Links;
 use crate::shard::Shard;
 use crate::turn::persist::Persisted;
 use crate::turn::{apply, decide};

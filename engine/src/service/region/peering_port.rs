@@ -336,11 +336,8 @@ impl Port {
             ));
             return Err(Status::UnknownGroup);
         }
-        let (map, key, now) = (
-            Arc::clone(self.region.map()),
-            (from.cluster, operation_for(head.operation, body)),
-            SystemClock.now(),
-        );
+        let (map, now) = (Arc::clone(self.region.map()), SystemClock.now());
+        let key = (from.cluster, operation_for(head.operation, body));
         if let Some(rate) = map.rate
             && !self.rates.admits(key, body.len(), rate, now)
         {
