@@ -63,6 +63,10 @@ const CONNECTIONS_MAX: usize = 4096;
 const WAITING_PER_REGION: usize = 256;
 /// The number of worker threads that forward requests to the groups.
 const WORKERS: u64 = 16;
+/// The number of workers that one kind of request may occupy in a cluster with several groups, and in
+/// one with a single group. The latter is usually a decision cluster, whose commits are slow.
+const WORKERS_PER_KIND: usize = 3;
+const WORKERS_PER_KIND_ONE_GROUP: usize = 7;
 /// How often a thread checks whether it has to end.
 const LOOK: Duration = Duration::from_secs(1);
 /// The time by which a decision on the shortcut follows its reservation at least. Different workers send
@@ -113,7 +117,10 @@ impl PeeringPort {
         let transport = transport.secured(region.reception(), allows);
         let address = transport.local_addr();
         let waker = transport.waker();
-        let queue = Arc::new(Queue::new());
+        let queue = Arc::new(Queue::new(match layout.groups {
+            1 => WORKERS_PER_KIND_ONE_GROUP,
+            _ => WORKERS_PER_KIND,
+        }));
         // If a thread cannot be started, dropping this ends the others.
         let mut open = Self {
             queue: Arc::clone(&queue),

@@ -2,14 +2,13 @@
 //!
 //! - Requests of one kind (group and operation) are sent as one batch, even if others arrived in
 //!   between, because a commit across countries takes tens of milliseconds.
-//! - One kind may occupy only a few workers, so a group without a leader does not block the others.
+//! - One kind may occupy only some of the workers, so a group without a leader does not block the others.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
 /// Maximum bytes of combined requests; a longer one is sent alone.
 const TOGETHER_BYTES_MAX: usize = 256 << 10;
-const WORKERS_PER_KIND: usize = 3;
 
 /// The key by which requests are batched: their group and their operation.
 pub(super) type Kind = (u64, u8);
@@ -18,6 +17,7 @@ struct State<T> {
     /// The waiting requests, each with its kind and its size in bytes.
     waiting: VecDeque<(Kind, usize, T)>,
     busy: BTreeMap<Kind, usize>,
+    workers_per_kind: usize,
     is_closed: bool,
 }
 
@@ -34,11 +34,12 @@ impl<T> std::fmt::Debug for Queue<T> {
 }
 
 impl<T> Queue<T> {
-    pub(super) const fn new() -> Self {
+    pub(super) const fn new(workers_per_kind: usize) -> Self {
         Self {
             state: Mutex::new(State {
                 waiting: VecDeque::new(),
                 busy: BTreeMap::new(),
+                workers_per_kind,
                 is_closed: false,
             }),
             has_news: Condvar::new(),
@@ -86,7 +87,7 @@ impl<T> Queue<T> {
 impl<T> State<T> {
     fn take(&mut self) -> Option<(Kind, Vec<T>)> {
         let mut kinds = self.waiting.iter().map(|(kind, ..)| *kind);
-        let first = kinds.find(|kind| self.busy.get(kind) < Some(&WORKERS_PER_KIND))?;
+        let first = kinds.find(|kind| self.busy.get(kind) < Some(&self.workers_per_kind))?;
         *self.busy.entry(first).or_default() += 1;
         let (mut sum, mut together) = (0, Vec::new());
         for (kind, bytes, request) in std::mem::take(&mut self.waiting) {
@@ -103,7 +104,7 @@ impl<T> State<T> {
 
 #[test]
 fn alternating_requests_are_combined_and_one_kind_takes_few_workers() {
-    let (queue, one, other) = (Queue::new(), (0, 1), (0, 2));
+    let (queue, one, other) = (Queue::new(3), (0, 1), (0, 2));
     (0..6).for_each(|nth| queue.push([one, other][nth % 2], 1, nth));
     assert_eq!(queue.next(None), Some((one, vec![0, 2, 4])));
     assert_eq!(queue.next(Some(one)), Some((other, vec![1, 3, 5])));
