@@ -84,7 +84,8 @@ impl Distances {
     /// The payer's region reserves, and then the payee's does. Without a decision cluster, the payer's
     /// region then posts. A decision cluster is handed the payment by one more commit at home. On the long
     /// path it reserves at the same time as the payee's region, and decides in a second visit. On the
-    /// shortcut it hears from the payee's region, decides, and answers the payer's.
+    /// shortcut it hears from the payee's region, decides, and answers the payer's. The payer's region also
+    /// waits for the payee's own answer, which is later if the direct link is slower than the detour.
     pub(crate) fn payment(&self, payer: Leader, payee: Leader, decider: Option<Leader>) -> u64 {
         let visit = |other: Leader| self.round_trip(payer.site, other.site) + other.commit_us;
         match decider {
@@ -94,7 +95,7 @@ impl Distances {
                 let trips =
                     visit(payee) + visit(decider) + self.round_trip(payee.site, decider.site);
                 let short = (trips + payee.commit_us + decider.commit_us) / 2;
-                3 * payer.commit_us + long.min(short)
+                3 * payer.commit_us + long.min(short.max(visit(payee)))
             }
         }
     }

@@ -89,7 +89,8 @@ impl Tables {
                     .sum::<u64>()
                     + to.1
                     + decider.1;
-                3 * from.1 + short.min(visit(&to).max(visit(decider)) + visit(decider))
+                let long = visit(&to).max(visit(decider)) + visit(decider);
+                3 * from.1 + long.min(short.max(visit(&to)))
             };
             payees(payer)
                 .map(|payee| request.traffic[payer][payee] * latency(payee))
