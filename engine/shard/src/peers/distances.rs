@@ -23,9 +23,13 @@ pub(crate) const REST_NS: u64 = 300 * SECOND;
 /// The time for which another node must have been the better leader before the group moves, in
 /// nanoseconds.
 const BETTER_NS: u64 = 30 * SECOND;
-/// The margin in nanoseconds within which two commit latencies count as equal. A tenth of the best
-/// latency is used if that is larger.
-pub(crate) const EQUAL_NS: u64 = 500_000;
+/// The smallest [margin](margin_ns), in nanoseconds.
+const EQUAL_NS: u64 = 500_000;
+
+/// Returns the difference below which another commit latency counts as equal to this one.
+pub(crate) fn margin_ns(latency_ns: u64) -> u64 {
+    (latency_ns / 10).max(EQUAL_NS)
+}
 
 /// One node's round-trip times to its live peers, in nanoseconds.
 pub(crate) type Trips = BTreeMap<NodeId, u64>;
@@ -141,7 +145,7 @@ impl Distances {
             .first()
             .filter(|first| !self.trips.contains_key(first));
         let best = candidates.iter().filter_map(time).min()?;
-        let margin = (best / 10).max(EQUAL_NS);
+        let margin = margin_ns(best);
         let is_good = |node: &&NodeId| {
             let margin = if **node == leader { margin } else { margin / 2 };
             time(node).is_some_and(|time| time <= best + margin)

@@ -57,6 +57,11 @@ impl Placements {
         }
     }
 
+    /// Returns a node's site, unless that is unknown or the node names none.
+    pub(crate) fn named_site_of(&self, own: NodeId, node: NodeId) -> Option<&str> {
+        self.site_of(own, node).filter(|site| !site.is_empty())
+    }
+
     /// Returns the number of different sites that these nodes are known to be at.
     pub(crate) fn count_sites(&self, own: NodeId, nodes: impl Iterator<Item = NodeId>) -> usize {
         BTreeSet::from_iter(nodes.filter_map(|node| self.site_of(own, node))).len()

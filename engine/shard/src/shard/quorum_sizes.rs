@@ -11,7 +11,7 @@ use raft::target::Sizes;
 use wal::Device;
 
 use crate::group::replica::Replica;
-use crate::peers::distances::{EQUAL_NS, SITE_NS};
+use crate::peers::distances::{SITE_NS, margin_ns};
 use crate::shard::Shard;
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
@@ -37,7 +37,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         copies.sort_unstable();
         let [faster, slower] = [smaller, usual].map(|quorum| copies[quorum.commit() - 1]);
         // A quorum that is already smaller needs only half the gain (hysteresis).
-        let margin = (slower / 10).max(EQUAL_NS) >> u8::from(membership.quorum() == smaller);
+        let margin = margin_ns(slower) >> u8::from(membership.quorum() == smaller);
         slower - faster >= margin && self.largest_site(replica, &target.voters) < smaller.commit()
     }
 
@@ -58,12 +58,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// them is short, or if the group has rules, which count only named sites.
     fn largest_site(&self, replica: &Replica<M>, voters: &[NodeId]) -> usize {
         let (own, cluster) = (self.setup.node, &self.cluster);
-        let site = |node| {
-            cluster
-                .placements
-                .site_of(own, node)
-                .filter(|site| !site.is_empty())
-        };
+        let site = |node| cluster.placements.named_site_of(own, node);
         let trip = |one: NodeId, other: NodeId| match one == own {
             true => cluster.peers.get(other)?.round_trip(),
             false => cluster

@@ -47,11 +47,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                     && !lacks_links(peer.fitness, others)
             }
         };
-        let site = |node| {
-            placements
-                .site_of(own, node)
-                .filter(|site| !site.is_empty())
-        };
+        let site = |node| placements.named_site_of(own, node);
         let is_beside_leader = |node| site(node).is_some() && site(node) == site(leader);
         let preferred = (0..).zip(self.setup.by_rank(replica.group).take(self.setup.founders));
         let (ranks, mut followers): (Vec<u32>, Vec<NodeId>) =
