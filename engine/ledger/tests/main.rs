@@ -26,6 +26,7 @@ mod machine;
 mod marks;
 mod memory;
 mod periods;
+mod plain;
 mod queries;
 mod rulings;
 mod slices;

@@ -41,12 +41,22 @@ pub(crate) fn append_lines(
     starts: &mut Vec<u8>,
 ) {
     let (mut place, mut rest) = (place, lines);
+    let mut scratch = Scratch {
+        words: [0; _],
+        bytes: [0; _],
+    };
     while !rest.is_empty() {
         let (together, after) = rest.split_at(rest.len().min(STRIDE - place % STRIDE));
         note_start(place, numbers, starts);
-        widest!(append_together(together, numbers));
+        widest!(append_together(together, &mut scratch, numbers));
         (place, rest) = (place + together.len(), after);
     }
+}
+
+/// The buffers of [`append_together`], which take as long to clear as a third of its work.
+struct Scratch {
+    words: [u64; STRIDE * NUMBERS],
+    bytes: [u8; (STRIDE * NUMBERS + 1) * 8],
 }
 
 fn note_start(place: usize, numbers: &[u8], starts: &mut Vec<u8>) {
@@ -59,7 +69,11 @@ fn note_start(place: usize, numbers: &[u8], starts: &mut Vec<u8>) {
 /// Encodes the balances of up to 64 rows. Each varint is written as a full 8-byte word, and the
 /// next varint overwrites the unused bytes.
 #[inline(always)]
-fn append_together(lines: &[[u64; NUMBERS]], numbers: &mut Vec<u8>) {
+fn append_together(
+    lines: &[[u64; NUMBERS]],
+    Scratch { words, bytes }: &mut Scratch,
+    numbers: &mut Vec<u8>,
+) {
     let mut any = [0; NUMBERS];
     for line in lines.iter().map(alone) {
         any.iter_mut()
@@ -71,7 +85,6 @@ fn append_together(lines: &[[u64; NUMBERS]], numbers: &mut Vec<u8>) {
         return wide.for_each(|both| append_numbers(&both, numbers));
     }
     // All varints are computed before any is stored, so that the compiler can vectorize this step.
-    let mut words = [0; STRIDE * NUMBERS];
     let all = lines.as_flattened();
     // Usually all pending balances are zero. Each such zero then shares a word with the posted
     // balance after it.
@@ -87,7 +100,7 @@ fn append_together(lines: &[[u64; NUMBERS]], numbers: &mut Vec<u8>) {
         }
         (all.len(), 1)
     };
-    let (mut bytes, mut end) = ([0; (STRIDE * NUMBERS + 1) * 8], 0);
+    let mut end = 0;
     for word in &words[..count] {
         // The modulo never changes the value, but it lets the compiler drop a bounds check.
         let at = end % (STRIDE * NUMBERS * 8);

@@ -110,6 +110,20 @@ impl BalanceLines {
         wide
     }
 
+    /// Stores the balances after the next rows, which all fit into 64 bits.
+    #[inline(always)]
+    pub(crate) fn push_narrow(&mut self, lines: &[[u64; 8]]) {
+        (self.lines).add_many(lines.len(), |first, new| {
+            new.copy_from_slice(&lines[first..first + new.len()])
+        });
+    }
+
+    /// Returns the memory of later lines; see [`Pages::upcoming`].
+    #[inline(always)]
+    pub(crate) fn upcoming(&self, skipped: usize) -> &[[u64; 8]] {
+        self.lines.upcoming(skipped)
+    }
+
     #[cold]
     fn widen(&mut self, both: Both) {
         let row = self.lines.len() as u64 - 1;

@@ -77,6 +77,12 @@ impl EventRow {
         Self(*transfer)
     }
 
+    /// Sets the timestamp. Copying a whole event and stamping it afterwards is faster than copying its fields.
+    #[inline(always)]
+    pub(crate) fn stamp(&mut self, timestamp: u64) {
+        self.0.timestamp = timestamp.into();
+    }
+
     /// Builds the row for an id that is used up without being a transfer.
     pub(crate) fn spent(id: u128, timestamp: u64) -> Self {
         Self(Transfer {

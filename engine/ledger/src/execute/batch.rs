@@ -80,6 +80,12 @@ pub(crate) trait Creation {
     /// later events.
     fn look_ahead(&mut self, place: usize);
 
+    /// May execute several events from the index `first` on, if they succeed and are neither linked nor
+    /// imported. Appends their results to `reply`, and returns their number.
+    fn create_several(&mut self, _first: usize, _times: Timestamps, _reply: &mut Vec<u8>) -> usize {
+        0
+    }
+
     /// Validates the event against all rules except those for chains and imports, and executes it
     /// if it is valid.
     fn create(&mut self, place: usize, event: &Self::Event, at: u64) -> Outcome<Self::Status>;
@@ -118,9 +124,17 @@ pub(crate) fn run<C: Creation>(
     reply.reserve(events.len() * size_of::<CreateResult>());
     let imports = events.first().is_some_and(|event| C::head(event).imported);
     let now = times.at(events.len().saturating_sub(1));
-    let mut chain = Chain::None;
-    for (place, event) in events.iter().enumerate() {
+    let (mut chain, mut next) = (Chain::None, 0);
+    while let Some(event) = events.get(next) {
+        let place = next;
         creation.look_ahead(place);
+        if matches!(chain, Chain::None) && !imports {
+            next += creation.create_several(place, times, reply);
+            if next > place {
+                continue;
+            }
+        }
+        next += 1;
         let at = times.at(place);
         let head = C::head(event);
         if head.linked && matches!(chain, Chain::None) {

@@ -5,8 +5,9 @@
 //! [`AHEAD`] events apart:
 //!
 //! 1. Hash the ids and prefetch their buckets.
-//! 2. Guess the accounts' rows from the buckets and prefetch the rows.
-//! 3. Validate the transfer and execute it.
+//! 2. Guess the accounts' rows from the buckets.
+//! 3. Validate the transfer and execute it, and prefetch the rows of a later one. Prefetches in a burst
+//!    would fill the processor's queue of cache misses, which would then wait without working.
 //!
 //! An id that is not greater than all earlier ids must also be looked up in the chapters, unless
 //! the [`Sieve`] has ruled that out. Stages 1 and 2 prefetch for that lookup too. The loop does not
@@ -18,6 +19,7 @@
 
 mod ahead;
 mod by_rules;
+mod plain;
 mod promises;
 
 use rows::widest;
@@ -40,6 +42,7 @@ use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::account_table::AccountRow;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
+use crate::tables::lane::Timestamps;
 use crate::tables::outcomes::Ended;
 use crate::tables::pending::Reservation;
 use crate::tables::transfer_table::Known;
@@ -116,6 +119,7 @@ impl<'a> TransferCreation<'a> {
         self.hash(0);
         self.hash(AHEAD);
         self.guess(0);
+        (0..AHEAD.min(self.events.len())).for_each(|place| self.prefetch_for(place));
     }
 
     /// Refuses the events at these indexes without using up their ids.
@@ -127,15 +131,26 @@ impl<'a> TransferCreation<'a> {
     /// buckets.
     fn hash(&mut self, first: usize) {
         let books = &*self.books;
-        for event in step(self.events, first + AHEAD) {
-            prefetch(event);
-        }
         widest!({
             let events = step(self.events, first).iter().zip(first..);
             for ((event, place), ahead) in events.zip(&mut self.ahead[first % PLACES..]) {
                 ahead.hash(books, event, self.sieve.of(place));
             }
         });
+    }
+
+    /// Prefetches the accounts that were guessed for the event at this index, and a later event.
+    #[inline(always)]
+    fn prefetch_for(&self, place: usize) {
+        if place < self.events.len()
+            && let Some((debit, credit)) = self.ahead[place % PLACES].rows()
+        {
+            self.books.accounts.prefetch(debit);
+            self.books.accounts.prefetch(credit);
+        }
+        if let Some(later) = self.events.get(place + 3 * AHEAD) {
+            prefetch(later);
+        }
     }
 
     /// Runs the second pipeline stage: guesses the rows that [`AHEAD`] events refer to and
@@ -176,8 +191,8 @@ impl Creation for TransferCreation<'_> {
     #[inline(always)]
     fn look_ahead(&mut self, place: usize) {
         if place.is_multiple_of(AHEAD) && place + AHEAD < self.events.len() {
-            self.hash(place + 2 * AHEAD);
             self.guess(place + AHEAD);
+            self.hash(place + 2 * AHEAD);
         }
         if self.has_rules && place.is_multiple_of(SUMS_AHEAD) {
             self.prefetch_sums(place);
@@ -185,7 +200,23 @@ impl Creation for TransferCreation<'_> {
     }
 
     #[inline(always)]
+    fn create_several(&mut self, first: usize, times: Timestamps, reply: &mut Vec<u8>) -> usize {
+        // A step is worth trying only if its first two events look plain.
+        let may_be_plain = || match step(self.events, first) {
+            [one, other, ..] => {
+                one.flags.get() | other.flags.get() == 0 && one.id.get() < other.id.get()
+            }
+            _ => false,
+        };
+        match first.is_multiple_of(AHEAD) && !self.has_rules && may_be_plain() {
+            true => self.create_plain(first, times, reply),
+            false => 0,
+        }
+    }
+
+    #[inline(always)]
     fn create(&mut self, place: usize, event: &Transfer, at: u64) -> Outcome<CreateTransferStatus> {
+        self.prefetch_for(place + AHEAD);
         if !self.held.is_empty() && self.held.binary_search(&place).is_ok() {
             return Outcome {
                 status: TRY_AGAIN,

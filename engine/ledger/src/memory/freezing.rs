@@ -99,6 +99,12 @@ impl<T: Freeze> Freezing<T> {
         self.rows.get_mut(row)
     }
 
+    /// Returns the rows for writing, unless a snapshot is in progress.
+    #[inline(always)]
+    pub(crate) fn thawed(&mut self) -> Option<&mut Pages<T>> {
+        (self.taken >= self.frozen).then_some(&mut self.rows)
+    }
+
     #[inline]
     pub(crate) fn push(&mut self, row: T) {
         self.rows.push(row);

@@ -279,6 +279,28 @@ impl IdRuns {
         self.record_elsewhere(id, row)
     }
 
+    /// Appends `count` new and rising ids of the rows from `first` on to the current run, if they all belong
+    /// there. Otherwise it records none, and returns false.
+    #[inline(always)]
+    pub(crate) fn record_rising(
+        &mut self,
+        first: u64,
+        count: usize,
+        id: impl Fn(usize) -> u128,
+    ) -> bool {
+        let (run, last) = (&mut self.runs[self.current % RUNS], id(count - 1));
+        let entries = run.rows.len();
+        if entries == 0 || id(0) <= run.last || last > self.nearest_until {
+            return false;
+        }
+        for place in (entries.next_multiple_of(SAMPLED) - entries..count).step_by(SAMPLED) {
+            run.samples.push(id(place));
+        }
+        run.rows.extend(first..first + count as u64);
+        (run.last, self.highest, self.strays) = (last, self.highest.max(last), 0);
+        true
+    }
+
     fn record_elsewhere(&mut self, id: u128, row: u64) -> Recorded {
         let mut nearest: Option<usize> = None;
         for (place, run) in self.runs.iter().enumerate() {

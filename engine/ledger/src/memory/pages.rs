@@ -1,11 +1,11 @@
-//! A growable array of rows that are never moved, in memory that is backed by huge pages.
+//! A growable array of rows that grows without long copies, in memory that is backed by huge pages.
 //!
 //! Accounts and transfers are accessed at random. With 4 KiB pages nearly every access misses the
 //! TLB, which costs more than the access itself. Pages of 2 MiB make such misses rare.
 //!
-//! - Unless memory was reserved, the first [`HEAD_BYTES`] of a table are an ordinary `Vec`, so a
-//!   small group needs little memory and no system call. Only this `Vec` moves when it grows.
-//! - The other rows are in chunks of [`CHUNK_BYTES`] of anonymous memory. Every chunk but the first
+//! - Unless memory was reserved, a table of up to [`HEAD_BYTES`] is an ordinary `Vec`, so a
+//!   small group needs little memory and no system call.
+//! - The rows of a larger table are in chunks of [`CHUNK_BYTES`] of anonymous memory. Every chunk but the first
 //!   requests huge pages. Without them the table still works, only more slowly.
 //! - A chunk is mapped when its first row is written, and its pages are committed as they are
 //!   written.
@@ -30,8 +30,7 @@ use self::chunk::Chunk;
 /// The size of a chunk in bytes, which is four huge pages.
 pub const CHUNK_BYTES: usize = 8 << 20;
 
-/// The size in bytes of the `Vec` that holds a table's first rows. The corresponding part of the
-/// first chunk is never touched.
+/// The size in bytes of the `Vec` that holds a small table.
 const HEAD_BYTES: usize = 128 << 10;
 
 /// The minimum number of freed chunks that are kept for reuse.
@@ -43,9 +42,9 @@ pub type ChunkSource = Arc<dyn Fn(usize) -> Option<MmapMut> + Send + Sync>;
 
 /// A growable array of rows of type `T`, whose size must be a power of two.
 pub(crate) struct Pages<T> {
-    /// The rows before `head_rows`.
+    /// The rows of a table that has no chunks yet.
     head: Vec<T>,
-    /// The number of rows that belong in `head`. All later rows are in chunks.
+    /// The number of rows that fit into `head`, or 0 if the rows are in chunks.
     head_rows: usize,
     source: Option<ChunkSource>,
     prefaulted: Option<ChunkSource>,
@@ -140,9 +139,6 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
             .max(self.kept.saturating_sub(used));
         self.spare.extend(self.chunks.drain(..chunks).take(kept));
         self.given_up += chunks;
-        if self.given_up > 0 {
-            (self.head, self.head_rows) = (Vec::new(), 0);
-        }
         self.start = self.start.max(self.given_up * Self::CHUNK);
     }
 
@@ -179,6 +175,63 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
         &mut self.chunks[row / Self::CHUNK - self.given_up].rows_mut()[row % Self::CHUNK]
     }
 
+    /// Returns two rows for writing, or `None` if they are the same.
+    #[inline(always)]
+    pub(crate) fn two_mut(&mut self, one: usize, other: usize) -> Option<(&mut T, &mut T)> {
+        if self.head_rows > 0 {
+            return self
+                .head
+                .get_disjoint_mut([one, other])
+                .ok()
+                .map(Into::into);
+        }
+        let chunks = [
+            one / Self::CHUNK - self.given_up,
+            other / Self::CHUNK - self.given_up,
+        ];
+        let places = [one % Self::CHUNK, other % Self::CHUNK];
+        if chunks[0] == chunks[1] {
+            return self.chunks[chunks[0]]
+                .rows_mut()
+                .get_disjoint_mut(places)
+                .ok()
+                .map(Into::into);
+        }
+        let [one, other] = self.chunks.get_disjoint_mut(chunks).ok()?;
+        Some((
+            &mut one.rows_mut()[places[0]],
+            &mut other.rows_mut()[places[1]],
+        ))
+    }
+
+    /// Returns the memory that the rows after the next `skipped` will take, as far as it is mapped and contiguous.
+    #[inline(always)]
+    pub(crate) fn upcoming(&self, skipped: usize) -> &[T] {
+        let row = self.len + skipped;
+        let chunk = self.chunks.get(row / Self::CHUNK - self.given_up);
+        chunk.map_or(&[], |chunk| &chunk.rows()[row % Self::CHUNK..])
+    }
+
+    /// Appends `count` rows, and lets `fill` write each stretch of them that is contiguous in memory. It also gets
+    /// the number of new rows before that stretch.
+    #[inline(always)]
+    pub(crate) fn add_many(&mut self, count: usize, mut fill: impl FnMut(usize, &mut [T])) {
+        let mut done = 0;
+        while done < count {
+            let row = self.len;
+            if row < self.head_rows || row / Self::CHUNK == self.given_up + self.chunks.len() {
+                fill(done, core::slice::from_mut(self.add()));
+                done += 1;
+                continue;
+            }
+            let rest =
+                &mut self.chunks[row / Self::CHUNK - self.given_up].rows_mut()[row % Self::CHUNK..];
+            let more = rest.len().min(count - done);
+            fill(done, &mut rest[..more]);
+            (self.len, done) = (row + more, done + more);
+        }
+    }
+
     #[inline(always)]
     pub(crate) fn push(&mut self, row: T) {
         *self.add() = row;
@@ -206,7 +259,13 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
 
     fn add_chunk(&mut self) {
         let chunk = self.spare.pop();
-        let chunk = chunk.unwrap_or_else(|| Chunk::of(self.map_chunk()));
+        let mut chunk = chunk.unwrap_or_else(|| Chunk::of(self.map_chunk()));
+        // With rows in both places, the processor would often mispredict where a random row is.
+        let head = core::mem::take(&mut self.head);
+        chunk.rows_mut()[..head.len()]
+            .as_mut_bytes()
+            .copy_from_slice(head.as_bytes());
+        self.head_rows = 0;
         self.chunks.push(chunk);
     }
 
@@ -246,9 +305,6 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
             self.head
                 .reserve_exact(rows.saturating_sub(self.head.len()));
             return;
-        }
-        if self.len == 0 {
-            self.head_rows = 0;
         }
         while (self.given_up + self.chunks.len()) * Self::CHUNK < rows {
             self.add_chunk();

@@ -50,6 +50,19 @@ impl<T, const CHUNK: usize> Rows<T, CHUNK> {
         self.len += 1;
     }
 
+    #[inline(always)]
+    pub(crate) fn extend(&mut self, rows: impl Iterator<Item = T>) {
+        let chunk = self.chunks.get_mut(self.len / CHUNK - self.given_up);
+        match (chunk, rows.size_hint().1) {
+            (Some(chunk), Some(most)) if chunk.len() + most <= CHUNK => {
+                let before = chunk.len();
+                chunk.extend(rows);
+                self.len += chunk.len() - before;
+            }
+            _ => rows.for_each(|row| self.push(row)),
+        }
+    }
+
     #[cold]
     fn add_chunk(&mut self) {
         let is_first = self.given_up == 0 && self.chunks.is_empty();

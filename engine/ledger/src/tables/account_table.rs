@@ -1,6 +1,6 @@
 //! The table of accounts, with one row of two cache lines for each account, in order of creation.
 //!
-//! - Rows are never moved or removed, except that a failed chain removes the rows that it added.
+//! - Rows keep their numbers and are never removed, except that a failed chain removes the rows that it added.
 //! - Timestamps increase strictly from row to row.
 //! - The sum of an account's pending and posted debits never overflows, and neither does that of
 //!   its credits. Each transfer checks this first.
@@ -16,7 +16,7 @@ use crate::memory::account_blocks::AccountBlocks;
 use crate::memory::account_state::AccountState;
 use crate::memory::freezing::Freezing;
 use crate::memory::id_index::{IdHasher, IdIndex};
-use crate::memory::pages::ChunkSource;
+use crate::memory::pages::{ChunkSource, Pages};
 use crate::memory::touched::Touched;
 use crate::records::account::Account;
 use crate::records::filter::Period;
@@ -173,6 +173,12 @@ impl AccountTable {
         self.rows.get_mut(row)
     }
 
+    /// Returns the rows for writing, unless a read or a snapshot in progress must see accounts before they change.
+    #[inline(always)]
+    pub(crate) fn unwatched(&mut self) -> Option<&mut Pages<AccountState>> {
+        self.rows.thawed().filter(|_| self.parked.is_empty())
+    }
+
     /// Returns the row of the account with this id.
     #[inline]
     pub(crate) fn find(&self, id: u128) -> Option<AccountRow> {
@@ -193,15 +199,17 @@ impl AccountTable {
         self.index.prefetch(hash);
     }
 
-    /// Returns the row that most likely holds the id with this hash, and prefetches that row into
-    /// the CPU cache. [`Self::confirm`] verifies the guess later.
+    /// Returns the row that most likely holds the id with this hash. [`Self::confirm`] verifies the
+    /// guess later.
     #[inline(always)]
     pub(crate) fn guess(&self, hash: u64) -> Option<AccountRow> {
-        let row = self.index.find(hash, |row| {
-            self.rows.prefetch(row as usize);
-            true
-        });
-        row.map(AccountRow)
+        self.index.find(hash, |_| true).map(AccountRow)
+    }
+
+    /// Prefetches a row into the CPU cache, ahead of a change.
+    #[inline(always)]
+    pub(crate) fn prefetch(&self, row: AccountRow) {
+        self.rows.prefetch(row.0 as usize);
     }
 
     /// Returns the row of an id. It tries the row that [`Self::guess`] returned, and searches the

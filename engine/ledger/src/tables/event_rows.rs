@@ -26,8 +26,9 @@ use crate::memory::prefetch::prefetch;
 use crate::records::account::AccountFlags;
 use crate::records::filter::Period;
 use crate::records::row::TransferRow;
-use crate::records::transfer::TransferFlags;
+use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::horizon::OldRows;
+use crate::tables::lane::Timestamps;
 use crate::volumes::names::CHILDREN;
 
 /// A row that is aligned so that it occupies exactly two cache lines.
@@ -266,6 +267,37 @@ impl EventRows {
         }
         if flags.0 != 0 {
             self.rows.get_mut(self.rows.len() - 1).0.mark(flags);
+        }
+    }
+
+    /// Appends transfers between open accounts with these timestamps, and the balances after each.
+    #[inline(always)]
+    pub(crate) fn push_plain(
+        &mut self,
+        events: &[Transfer],
+        times: Timestamps,
+        lines: &[[u64; 8]],
+    ) {
+        self.rows.add_many(
+            events.len(),
+            #[inline(always)]
+            |first, rows| {
+                for ((row, event), place) in rows.iter_mut().zip(&events[first..]).zip(first..) {
+                    row.0 = EventRow::of(event);
+                    row.0.stamp(times.at(place));
+                }
+            },
+        );
+        self.balances.push_narrow(lines);
+    }
+
+    /// Returns a function that prefetches the memory of the n-th row after the next `skipped`, and of its balances.
+    #[inline(always)]
+    pub(crate) fn prefetcher(&self, skipped: usize) -> impl Fn(usize) {
+        let (rows, lines) = (self.rows.upcoming(skipped), self.balances.upcoming(skipped));
+        move |nth| {
+            rows.get(nth).into_iter().for_each(prefetch);
+            lines.get(nth).into_iter().for_each(prefetch);
         }
     }
 

@@ -36,6 +36,7 @@ use crate::records::mutants::{Mutant, is_planted};
 use crate::records::row::{Record, TransferRow};
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::event_rows::EventRows;
+use crate::tables::lane::Timestamps;
 use crate::volumes::names::CHILDREN;
 
 /// The result of finding an id in the transfer table.
@@ -355,6 +356,36 @@ impl TransferTable {
         self.counts.id_sum = self.counts.id_sum.wrapping_add(u128::from(id_hash(id)));
         self.last_timestamp = transfer.timestamp.get();
         row
+    }
+
+    /// Appends transfers between open accounts, whose ids are new and rise, with these timestamps and with the balances
+    /// after each. The table must have room for them.
+    #[inline(always)]
+    pub(crate) fn push_plain(
+        &mut self,
+        events: &[Transfer],
+        times: Timestamps,
+        lines: &[[u64; 8]],
+    ) {
+        let Some(last) = events.len().checked_sub(1) else {
+            return;
+        };
+        debug_assert!(self.has_room(events.len()) && self.last_timestamp < times.first);
+        let (first, id) = (self.rows.len() as u64, |place: usize| {
+            events[place].id.get()
+        });
+        self.rows.push_plain(events, times, lines);
+        if !self.runs.record_rising(first, events.len(), id) {
+            for (id, row) in (0..events.len()).map(id).zip(first..) {
+                self.enter(id, self.hasher.hash(id), TransferRow(row));
+            }
+        }
+        let hashes = events
+            .iter()
+            .map(|event| u128::from(id_hash(event.id.get())));
+        self.counts.id_sum = hashes.fold(self.counts.id_sum, u128::wrapping_add);
+        self.counts.transfers += events.len() as u64;
+        self.last_timestamp = times.at(last);
     }
 
     /// Records both accounts' balances after the newest transfer or expiry.

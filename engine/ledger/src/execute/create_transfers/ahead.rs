@@ -33,6 +33,12 @@ impl Ahead {
         sifted: Sifted::Maybe,
     };
 
+    /// Returns the guessed rows, if both accounts have one.
+    #[inline(always)]
+    pub(super) fn rows(&self) -> Option<(AccountRow, AccountRow)> {
+        self.debit.zip(self.credit)
+    }
+
     /// Hashes the event's ids and prefetches their index buckets.
     #[inline(always)]
     pub(super) fn hash(&mut self, books: &Books, event: &Transfer, sifted: Sifted) {
@@ -56,8 +62,7 @@ impl Ahead {
         books.accounts.prefetch_index(self.credit_hash);
     }
 
-    /// Guesses the rows of the event's accounts, or the slot of its pending transfer, and
-    /// prefetches them.
+    /// Guesses the rows of the event's accounts, or prefetches the slot of its pending transfer.
     #[inline(always)]
     pub(super) fn guess(&mut self, books: &Books, event: &Transfer) {
         books
@@ -65,6 +70,7 @@ impl Ahead {
             .prefetch_entries(event.id.get(), self.sifted);
         if event.flags().has(TransferFlags::RESOLVING) {
             books.pendings.prefetch_slot(self.pending_hash);
+            self.debit = None;
             return;
         }
         self.debit = books.accounts.guess(self.debit_hash);

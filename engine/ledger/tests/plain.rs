@@ -1,0 +1,137 @@
+//! Tests that plain transfers, which are executed together, have the effects that they have one by one.
+
+use ledger::account::{Account, AccountFlags};
+use ledger::instruction::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS, LOOKUP_TRANSFERS};
+use ledger::ledger::Ledger;
+use ledger::limits::Limits;
+use ledger::status::{CreateResult, CreateTransferStatus};
+use ledger::transfer::{Transfer, TransferFlags};
+use raft::ids::Index;
+use raft::state_machine::{Command, StateMachine};
+use rand_chacha::ChaCha8Rng;
+use rand_core::{RngCore, SeedableRng};
+use std::collections::BTreeSet;
+use zerocopy::{FromBytes, IntoBytes};
+
+fn apply(ledger: &mut Ledger, index: u64, operation: u8, payload: &[u8]) -> Vec<u8> {
+    let (mut reply, time) = (Vec::new(), index << 20);
+    ledger.apply(
+        Command {
+            index: Index(index),
+            time,
+            operation,
+            payload,
+        },
+        &mut reply,
+    );
+    reply
+}
+
+/// Returns a plain transfer, which in one case of ten has something that makes it special.
+fn transfer(id: u128, accounts: u64, random: &mut ChaCha8Rng) -> Transfer {
+    let [from, to] = [(); 2].map(|()| u128::from(1 + random.next_u64() % accounts));
+    let (mut one, back) = (
+        Transfer::new(id, 1, 1).between(from, to).with_amount(7),
+        random.next_u32(),
+    );
+    one.user_data_64 = u64::from(back).into();
+    match random.next_u32() % 160 {
+        0 => one.id = (id - u128::from(back % 40)).into(),
+        1 => one.id = (id - u128::from(back % 4_000)).into(),
+        2 => one.id = [0, u128::MAX][back as usize % 2].into(),
+        3 => one.credit_account_id = one.debit_account_id,
+        4 => one.debit_account_id = 0.into(),
+        5 => one.credit_account_id = (1 << 40).into(),
+        6 => one.ledger = (back % 3).into(),
+        7 => one.code = 0.into(),
+        8 => one.timeout = 1.into(),
+        9 => one.timestamp = 1.into(),
+        10 => one.pending_id = 1.into(),
+        11 => one = one.pending(0),
+        12 => one = one.with_flags(TransferFlags::LINKED),
+        13 => {
+            one = one
+                .between(from % 3 + 1, to % 3 + 4)
+                .with_amount([u64::MAX.into(), 1 << 63, 1 << 64][back as usize % 3])
+        }
+        14 if back % 8 == 0 => {
+            one = one
+                .between(7 + from % 2, to)
+                .pending(0)
+                .with_flags(TransferFlags::CLOSING_DEBIT)
+        }
+        15 => one.amount = 0.into(),
+        _ => {}
+    }
+    one
+}
+
+#[test]
+fn transfers_have_the_same_effects_together_as_one_by_one() {
+    let mut statuses = BTreeSet::new();
+    // The accounts fit into the table's head, into one chunk, and into two chunks.
+    for (seed, count) in [(1, 40), (2, 60), (3, 2_000), (4, 70_000)] {
+        let limits = Limits {
+            transfers_max: 75_000,
+            pendings_max: 75_000,
+            ..Limits::default()
+        };
+        let [mut together, mut alone] =
+            [(); 2].map(|()| Ledger::new(limits).expect("valid limits"));
+        let flags = [
+            AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS,
+            AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS,
+        ];
+        let account = |id: u64| {
+            let account = Account::new(id.into(), 1 + u32::from(id == 9), 1);
+            flags
+                .get(id as usize % 20)
+                .map_or(account, |flags| account.with_flags(*flags))
+        };
+        for (index, accounts) in (1..).zip(Vec::from_iter((1..=count).map(account)).chunks(8_000)) {
+            for ledger in [&mut together, &mut alone] {
+                apply(ledger, index, CREATE_ACCOUNTS, accounts.as_bytes());
+            }
+        }
+        let (mut random, mut next) = (ChaCha8Rng::seed_from_u64(seed), 10_000);
+        for index in 100..700 {
+            let ids = next..next + u128::from(1 + random.next_u32() % 300);
+            let mut events = Vec::from_iter(ids.clone().map(|id| transfer(id, count, &mut random)));
+            // Some clients lag behind the others.
+            if index % 7 == 0 {
+                events
+                    .iter_mut()
+                    .for_each(|one| one.id = (one.id.get() % (1 << 30) + (1 << 31)).into());
+            }
+            next = ids.end;
+            // While a snapshot is in progress, every transfer is executed on its own.
+            assert!(alone.begin_snapshot());
+            let replies = [&mut together, &mut alone]
+                .map(|ledger| apply(ledger, index, CREATE_TRANSFERS, events.as_bytes()));
+            alone.abandon_snapshot();
+            assert!(
+                replies[0] == replies[1] && together.digest() == alone.digest(),
+                "seed {seed}, entry {index}"
+            );
+            let ids = Vec::from_iter(events.iter().map(|one| one.id));
+            let [mut one, mut other] = [Vec::new(), Vec::new()];
+            together.query(LOOKUP_TRANSFERS, ids.as_bytes(), &mut one);
+            alone.query(LOOKUP_TRANSFERS, ids.as_bytes(), &mut other);
+            assert!(one == other, "seed {seed}, entry {index}");
+            let results = <[CreateResult]>::ref_from_bytes(&replies[0]).expect("whole results");
+            statuses.extend(results.iter().map(|result| result.status.get()));
+        }
+        // A snapshot has every row with its balances.
+        let [one, other] = [together, alone].map(|mut ledger| {
+            let mut bytes = Vec::new();
+            assert!(ledger.begin_snapshot());
+            while !ledger.next_snapshot_piece(1 << 20, &mut bytes) {}
+            bytes
+        });
+        assert!(one == other, "seed {seed}");
+    }
+    assert!(
+        statuses.len() >= 20 && statuses.contains(&CreateTransferStatus::TransfersFull.number()),
+        "{statuses:?}"
+    );
+}
