@@ -214,8 +214,8 @@ impl Start<'_> {
         let incarnation = SystemClock.wall().rotate_left(16) ^ u64::from(std::process::id());
         let mut channels = Vec::new();
         let count = gateway.map_or(0, |_| usize::from(layout.cores));
-        channels.resize_with(count, GatewayChannel::default);
-        let awake_ns = options.awake_us * 1_000;
+        channels.resize_with(count, || GatewayChannel::with_lanes(count));
+        let awake_ns = polling_ns(layout.cores, options.awake_us, &writer.notices());
         let configs = (0..).zip(cpus).map(|(core, cpu)| {
             let network = network(layout, &folder, listen, core, options, incarnation);
             let config = CoreConfig {
@@ -250,6 +250,30 @@ impl Start<'_> {
             writer,
         })
     }
+}
+
+/// Returns the time for which threads busy-poll, and logs how the process's CPU quota limits the node.
+fn polling_ns(cores: u16, awake_us: u64, notices: &Notices) -> u64 {
+    let Some(quota) = cpus::quota() else {
+        return awake_us * 1_000;
+    };
+    // Each core and each thread of the gateway may poll. If they used up the quota, the kernel would
+    // stop all threads for the rest of its period.
+    let may_poll = quota >= 2 * usize::from(cores);
+    let polling = if may_poll {
+        ""
+    } else {
+        ", and no thread busy-polls"
+    };
+    let text = format!("has a CPU quota of {quota}, so only --cpus pins its cores{polling}");
+    notices.say(Severity::Info, "quota", 0, text);
+    if quota < usize::from(cores) {
+        let text = format!(
+            "has {cores} cores but a CPU quota of {quota}, so it will be paused under load; raise the container's CPU limit"
+        );
+        notices.say(Severity::Warning, "quota too low", 0, text);
+    }
+    u64::from(may_poll) * awake_us * 1_000
 }
 
 /// Starts the thread that resolves the host names of the other nodes.

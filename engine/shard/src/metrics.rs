@@ -9,6 +9,7 @@ pub mod notice;
 pub(crate) mod outages;
 pub mod places;
 pub mod report;
+pub mod slow;
 pub(crate) mod space_progress;
 pub mod stopwatch;
 
@@ -18,6 +19,7 @@ use crate::metrics::condition::Condition;
 use crate::metrics::counts::{Counts, MaintenanceCounts};
 use crate::metrics::health::Health;
 use crate::metrics::incident::Incident;
+use crate::metrics::slow::SlowRequests;
 use crate::metrics::space_progress::SpaceProgress;
 use crate::metrics::stopwatch::Stopwatch;
 
@@ -34,6 +36,7 @@ pub const ANNEX: u64 = u64::MAX - 1;
 /// The measurements and reported problems of one shard.
 pub(crate) struct Metrics {
     pub(crate) watch: Stopwatch,
+    pub(crate) slow: SlowRequests,
     pub(crate) counts: Counts,
     pub(crate) maintenance: MaintenanceCounts,
     pub(crate) health: Health,
@@ -54,6 +57,7 @@ impl Metrics {
     pub(crate) fn new(watch: Stopwatch, faults: Vec<Fault>) -> Self {
         Self {
             watch,
+            slow: SlowRequests::default(),
             counts: Counts::default(),
             maintenance: MaintenanceCounts::default(),
             health: Health::default(),

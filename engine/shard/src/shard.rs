@@ -55,6 +55,7 @@ use crate::metrics::Metrics;
 pub use crate::metrics::StatusExtension;
 pub use crate::metrics::counts::Counts;
 use crate::metrics::notice::Notice;
+use crate::metrics::slow::Activity;
 use crate::metrics::stopwatch::Stage;
 use crate::mutants::{Mutant, is_planted};
 use crate::peers::Peer;
@@ -192,6 +193,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             return next;
         }
         self.turn.activity.was_done = false;
+        self.metrics.slow.has_received(began, clock);
         let (mut context, _, _, log_space) = self.lend();
         log_space.look_at_damage(&mut context, now);
         self.time_passed(now, clock);
@@ -199,18 +201,23 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         self.decide(clock);
         self.turn.pulse(&mut self.groups, has_room, clock);
         let recalls = self.recall(has_room, clock);
+        self.metrics.slow.has_done(Activity::Decide, clock);
         self.persist(now);
         self.replicate(now);
         // Flush now, so that the peers work while this core applies entries.
         self.io.transport.flush();
+        self.metrics.slow.has_done(Activity::Persist, clock);
         let left = self.apply(clock);
         self.meet_demands(now);
+        self.metrics.slow.has_done(Activity::Apply, clock);
         let Some(reads) = self.reply(began, clock) else {
             return NextTurn::Stop;
         };
+        self.metrics.slow.has_done(Activity::Reply, clock);
         self.take_installs(now);
         let wants = self.maintenance(now, busy || left, &|| clock.now());
         self.io.transport.flush();
+        self.metrics.slow.has_done(Activity::Maintain, clock);
         if has_failed || self.turn.storage == Persisted::Failed {
             self.turn.notices.tell(Notice::LogFailed);
             return NextTurn::Stop;
@@ -221,12 +228,14 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
                 .watch
                 .record(Stage::Turn, clock.now().since(began));
         }
-        let Wants::Wait(later) = wants.and(reads).and(recalls) else {
-            return NextTurn::Again;
-        };
-        if left {
-            return NextTurn::Again;
+        match wants.and(reads).and(recalls) {
+            Wants::Wait(later) if !left => self.wait(later, clock),
+            _ => NextTurn::Again,
         }
+    }
+
+    /// Ends a turn that has left no work. `later` is the deadline of the background services.
+    fn wait(&mut self, later: Option<Time>, clock: &impl Clock) -> NextTurn {
         self.turn.activity.was_done = self.turn.storage == Persisted::All
             && self.cluster.catch_up.is_idle()
             && self.log_space.repairs.is_empty()

@@ -19,6 +19,7 @@ use crate::node::security::Security;
 use crate::node::{Node, Start};
 use crate::runtime::driver::slice;
 use crate::service::gateway::counters::Counters;
+use crate::storage::folder::Folder;
 use crate::storage::keys::{NodeEncryption, forbid_core_dumps, read_cold_keys};
 use crate::storage::offload_thread::OffloadThread;
 use crate::telemetry::backup::BackupAge;
@@ -103,7 +104,11 @@ impl NodeBuilder {
         let failed = |source| EngineError::Start { core: 0, source };
         let writer = NoticeWriter::start_for(monitor.map(Monitor::on_event)).map_err(failed)?;
         let notices = writer.notices();
-        let archive_thread = ArchiveThread::start(slice::ask).map_err(failed)?;
+        // A thread that a core started would inherit the core's processor, so its helpers start here.
+        let layout = Folder::peek(dir, options.cluster)?;
+        let archive_threads =
+            (0..layout.cores).map(|core| ArchiveThread::of_core(core, slice::ask));
+        let archive_threads: Vec<_> = archive_threads.collect::<Result<_, _>>().map_err(failed)?;
         let cold = options.history.as_ref();
         let cold = cold.and_then(|history| Some((history, history.cold.as_ref()?)));
         let keys = security.keys().cloned();
@@ -112,11 +117,11 @@ impl NodeBuilder {
         }
         let (own, is_optional) = (keys.as_ref(), security.stores_clear);
         let encryption = NodeEncryption::start(own, cold_keys.clone(), is_optional)?;
-        let offload_thread = cold.map(|(history, cold)| {
+        let offload_threads = cold.map(|(history, cold)| {
             let stores = (cold, old_history.previous_store.as_deref());
-            OffloadThread::start(history, stores, own, cold_keys, dir, notices.clone())
+            OffloadThread::start_all(history, stores, own, cold_keys, (dir, &layout), &notices)
         });
-        let offload_thread = offload_thread.transpose()?;
+        let offload_threads = offload_threads.transpose()?.unwrap_or_default();
         let counters = Arc::<Counters>::default();
         let (reception, newest_time) = (security.reception(), Arc::default());
         let start = Start {
@@ -130,8 +135,8 @@ impl NodeBuilder {
             writer,
         };
         let node = start.begin(|folder, (lookup, addresses, report), core| Host {
-            archive_thread: archive_thread.clone(),
-            offload_thread: offload_thread.clone(),
+            archive_thread: archive_threads[usize::from(core)].clone(),
+            offload_thread: offload_threads.get(usize::from(core)).cloned(),
             old_bytes_max: old_history.disk_bytes_max,
             keys: keys.clone(),
             encryption: encryption.clone(),

@@ -5,6 +5,7 @@
 //! - A [`Monitor`] changes nothing in the node. Only the [`Reloader`] does.
 
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use net::transport::Transport;
@@ -15,7 +16,7 @@ use serde_json::Value;
 use shard::Shard;
 pub use shard::metrics::places::Places;
 pub use shard::metrics::report::{CoreReport, GroupReport, PeerReport};
-pub use shard::metrics::{ANNEX, kinds};
+pub use shard::metrics::{ANNEX, kinds, slow};
 use shard::setup::RetentionOptions;
 pub use shard::stopwatch::{BUCKET_BOUNDS_NS, Buckets, STAGES, Stage};
 use wal::Device;
@@ -44,6 +45,7 @@ struct Inner {
     published: Mutex<Value>,
     /// The number of reloads so far, and the options of the latest one.
     retention: Mutex<(u64, RetentionOptions)>,
+    slow_requests_max: AtomicUsize,
 }
 
 #[derive(Debug)]
@@ -51,6 +53,7 @@ struct Opened {
     identity: Identity,
     network: Report,
     cores: Vec<Mutex<CoreReport>>,
+    slow_requests: Vec<Mutex<Vec<slow::SlowRequest>>>,
 }
 
 /// The identity of the monitored node.
@@ -77,6 +80,7 @@ impl Monitor {
             opened: OnceLock::new(),
             published: Mutex::default(),
             retention: Mutex::default(),
+            slow_requests_max: AtomicUsize::new(0),
         });
         (Self(Arc::clone(&inner)), Reloader(inner))
     }
@@ -98,6 +102,24 @@ impl Monitor {
         {
             read(&lock(core));
         }
+    }
+
+    /// Returns the requests that the cores [keep](Reloader::keep_slow_requests), each with its core, and
+    /// the slowest first.
+    #[must_use]
+    pub fn slow_requests(&self) -> Vec<(u16, slow::SlowRequest)> {
+        let cores = self
+            .0
+            .opened
+            .get()
+            .into_iter()
+            .flat_map(|opened| &opened.slow_requests);
+        let mut all = Vec::new();
+        for (core, requests) in (0..).zip(cores) {
+            all.extend(lock(requests).iter().map(|one| (core, one.clone())));
+        }
+        all.sort_by_key(|(_, one)| std::cmp::Reverse(one.ended.since(one.began)));
+        all
     }
 
     /// Returns the gateway's counters, the certificates and the related troubles, as the status of
@@ -169,6 +191,9 @@ impl Monitor {
             cores: (0..folder.layout().cores)
                 .map(|_| Mutex::default())
                 .collect(),
+            slow_requests: (0..folder.layout().cores)
+                .map(|_| Mutex::default())
+                .collect(),
         });
         Reporter {
             monitor: self.clone(),
@@ -185,6 +210,12 @@ impl Reloader {
     pub fn reload(&self, options: &Options) {
         let mut changed = lock(&self.0.retention);
         *changed = (changed.0 + 1, retention(options));
+    }
+
+    /// Lets each core keep this many of its slowest recent writes, and as many reads, from its next
+    /// heartbeat on. With 0, which is the default, the cores record nothing.
+    pub fn keep_slow_requests(&self, most: usize) {
+        self.0.slow_requests_max.store(most, Ordering::Relaxed);
     }
 }
 
@@ -229,11 +260,17 @@ impl Reporter {
             self.reloads = changed.0;
             shard.set_retention(changed.1, now);
         }
-        let report = inner
-            .opened
-            .get()
-            .and_then(|opened| opened.cores.get(self.core));
-        if let Some(Ok(mut report)) = report.map(Mutex::try_lock) {
+        let Some(opened) = inner.opened.get() else {
+            return;
+        };
+        if let Some(Ok(mut copy)) = opened.slow_requests.get(self.core).map(Mutex::try_lock) {
+            shard.slow_requests(
+                inner.slow_requests_max.load(Ordering::Relaxed),
+                &mut copy,
+                now,
+            );
+        }
+        if let Some(Ok(mut report)) = opened.cores.get(self.core).map(Mutex::try_lock) {
             shard.report(&mut report, now, SystemClock.wall());
             report.reporting_ns += SystemClock.now().since(now);
         }

@@ -5,6 +5,7 @@
 //! - Otherwise, cores are pinned only if the host has a CPU for every core of all the cluster's
 //!   nodes on that host, because two cores pinned to one CPU are slower than two unpinned ones.
 //!   CPUs claimed by nodes of other clusters are avoided.
+//! - Under a CPU quota, other containers use the same CPUs unseen, so no core is pinned.
 //! - A node that is alone on its host pins core 0 to the CPU that handles its disk's interrupts
 //!   (decision 93).
 
@@ -40,7 +41,8 @@ pub(crate) fn choose(
         }
         return Ok((named, claims));
     }
-    let chosen = choose_from(&usable(), near, layout, node, |cpu| claims.take(cpu));
+    let usable = quota().map_or_else(usable, |_| Vec::new());
+    let chosen = choose_from(&usable, near, layout, node, |cpu| claims.take(cpu));
     if chosen.contains(&None) {
         claims.clear();
     }
@@ -61,6 +63,14 @@ pub(crate) fn listed(
     named
         .transpose()
         .map_err(|(core, cpu)| EngineError::Pin { core, cpu })
+}
+
+/// Returns the whole CPUs that the process's control group allows, and at least one. Returns `None` if
+/// it may use all CPUs of its affinity mask.
+pub(crate) fn quota() -> Option<usize> {
+    // The standard library takes the lower of the mask and the quota, in both versions of cgroups.
+    let allowed = thread::available_parallelism().ok()?.get();
+    (allowed < usable().len()).then_some(allowed)
 }
 
 /// Returns the CPUs in this thread's affinity mask.

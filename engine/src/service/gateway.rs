@@ -1,10 +1,11 @@
-//! The gateway: a thread that accepts TigerBeetle's protocol from clients and forwards their
-//! requests to the cores.
+//! The gateway: threads that accept TigerBeetle's protocol from clients and forward their requests
+//! to the cores. A node has as many of them as cores, and each connection belongs to one.
 //!
 //! ```text
 //! clients --> client_connections --> coordinator --> upstreams --> cores and remote regions
 //!
-//! serve      the event loop that drives the three stages above
+//! acceptor   spreads new connections over the threads
+//! serve      the event loop in which each thread drives the three stages above
 //! route      splits a request by group, and joins the groups' answers
 //! shapes     the body layouts of the operations that clients may call
 //! once       the exactly-once variants of the ledger's write operations
@@ -19,6 +20,7 @@
 //! - TigerBeetle's protocol has no authentication, so listening beyond the loopback needs an
 //!   explicit option, and connections on the loopback can be limited to certain users.
 
+mod acceptor;
 pub mod client_connections;
 pub mod coordinator;
 pub mod counters;
@@ -26,6 +28,7 @@ pub(crate) mod delegates;
 pub mod limits;
 pub mod once;
 pub mod origins;
+mod registrations;
 pub mod route;
 mod serve;
 pub(crate) mod shapes;
@@ -52,7 +55,10 @@ use crate::runtime::core::{Stopper, patiently};
 use crate::runtime::driver::gateway_channel::GatewayChannel;
 use crate::runtime::driver::wake::Wake;
 use crate::runtime::driver::{listen, slice};
+use crate::service::gateway::acceptor::Acceptor;
 use crate::service::gateway::counters::Counters;
+use crate::service::gateway::registrations::Registrations;
+use crate::service::gateway::serve::{Common, EventLoop};
 use crate::service::region::abroad::Abroad;
 
 /// Wraps a ledger in client sessions, which make retried requests execute exactly once. Every node
@@ -94,18 +100,18 @@ impl Reach {
     }
 }
 
-/// A running gateway. Dropping it stops the gateway and joins its thread.
+/// A running gateway. Dropping it stops the gateway and joins its threads.
 #[derive(Debug)]
 pub struct Gateway {
     flag: Arc<AtomicBool>,
-    waker: Arc<Waker>,
-    thread: Option<JoinHandle<io::Result<()>>>,
+    wakers: Vec<Arc<Waker>>,
+    threads: Vec<JoinHandle<io::Result<()>>>,
     address: SocketAddr,
     counters: Arc<Counters>,
 }
 
 impl Gateway {
-    /// Starts the gateway. If its thread ever ends unexpectedly, `stopper` stops the node.
+    /// Starts the gateway. If one of its threads ever ends unexpectedly, `stopper` stops the node.
     ///
     /// # Errors
     /// Returns `DoorElsewhere` for an address beyond the loopback without the option that allows
@@ -149,44 +155,62 @@ impl Gateway {
         let listener = patiently(|| listen(address), in_use).map_err(failed)?;
         listener.set_nonblocking(true).map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
-        let poll = Poll::new().map_err(failed)?;
-        let waker = Arc::new(Waker::new(poll.registry(), serve::WAKER).map_err(failed)?);
-        let place = layout.nodes.iter().position(|known| known.id == node.0);
-        let place = place.expect("a folder's node is in its layout");
-        for channel in channels {
-            let waker = Arc::clone(&waker);
-            // An error means that the counter in the kernel is full: then the gateway wakes in any
-            // case.
-            channel.wakes_gateway(Wake::new(Arc::new(move || drop(waker.wake()))));
+        let (mut polls, mut wakers) = (Vec::new(), Vec::new());
+        for _ in 0..channels.first().map_or(1, GatewayChannel::lanes) {
+            let poll = Poll::new().map_err(failed)?;
+            wakers.push(Arc::new(
+                Waker::new(poll.registry(), serve::WAKER).map_err(failed)?,
+            ));
+            polls.push(poll);
         }
+        let (outlets, inlets): (Vec<_>, Vec<_>) =
+            wakers.iter().cloned().map(acceptor::way_to).unzip();
         let listener = mio::net::TcpListener::from_std(listener);
-        let gateway = serve::EventLoop::new(
-            poll,
-            listener,
-            (layout, place, reach),
-            channels,
+        let acceptor = Acceptor::new(listener, polls[0].registry(), security.users, outlets);
+        let mut acceptor = Some(acceptor.map_err(failed)?);
+        let place = layout.nodes.iter().position(|known| known.id == node.0);
+        let common = Common {
+            layout,
+            place: place.expect("a folder's node is in its layout"),
+            reach,
+            tls: security.cores.zip(security.clients),
+            lookup,
             awake_ns,
-            &counters,
-        );
-        let mut gateway = gateway.map_err(failed)?;
-        gateway.lookup = lookup;
-        gateway.secure(security, &waker).map_err(failed)?;
-        let flag = Arc::new(AtomicBool::new(false));
-        let stop = Arc::clone(&flag);
+            counters: &counters,
+            registrations: Arc::new(Registrations::of(wakers.clone())),
+        };
+        let mut gateway = Self {
+            flag: Arc::default(),
+            wakers,
+            threads: Vec::new(),
+            address,
+            counters: Arc::clone(&counters),
+        };
+        for (number, (poll, inlet)) in polls.into_iter().zip(inlets).enumerate() {
+            let lanes = Vec::from_iter(channels.iter().map(|channel| channel.of_thread(number)));
+            for lane in &lanes {
+                let waker = Arc::clone(&gateway.wakers[number]);
+                // An error means that the counter in the kernel is full: then the thread wakes in any
+                // case.
+                lane.wakes_gateway(Wake::new(Arc::new(move || drop(waker.wake()))));
+            }
+            let events = EventLoop::new(&common, poll, (acceptor.take(), inlet), &lanes);
+            gateway.spawn(events, stopper.clone()).map_err(failed)?;
+        }
+        Ok(gateway)
+    }
+
+    fn spawn(&mut self, events: EventLoop, stopper: Stopper) -> io::Result<()> {
+        let stop = Arc::clone(&self.flag);
         let body = move || {
             slice::ask();
-            let ended = catch_unwind(AssertUnwindSafe(|| gateway.run(&stop)));
+            let ended = catch_unwind(AssertUnwindSafe(|| events.run(&stop)));
             stopper.stop();
-            ended.unwrap_or_else(|_| Err(io::Error::other("the gateway's thread panicked")))
+            ended.unwrap_or_else(|_| Err(io::Error::other("a thread of the gateway panicked")))
         };
-        let thread = thread::Builder::new().name("quorate-gateway".to_owned());
-        Ok(Self {
-            flag,
-            waker,
-            thread: Some(thread.spawn(body).map_err(failed)?),
-            address,
-            counters,
-        })
+        let thread = thread::Builder::new().name(format!("gateway-{}", self.threads.len()));
+        self.threads.push(thread.spawn(body)?);
+        Ok(())
     }
 
     /// Returns the address on which the gateway listens.
@@ -201,10 +225,10 @@ impl Gateway {
         &self.counters
     }
 
-    /// Stops the gateway and joins its thread.
+    /// Stops the gateway and joins its threads.
     ///
     /// # Errors
-    /// Returns `Door` if the thread had already ended with an error.
+    /// Returns `Door` if a thread had already ended with an error.
     pub fn close(mut self) -> Result<(), EngineError> {
         let address = self.address;
         self.end()
@@ -214,13 +238,16 @@ impl Gateway {
     fn end(&mut self) -> io::Result<()> {
         self.flag.store(true, Ordering::Release);
         // An error means that the counter in the kernel is full: then the thread wakes in any case.
-        let _ = self.waker.wake();
-        match self.thread.take() {
-            Some(thread) => thread
-                .join()
-                .expect("the gateway's thread catches its panics"),
-            None => Ok(()),
+        self.wakers.iter().for_each(|waker| drop(waker.wake()));
+        let mut result = Ok(());
+        for thread in self.threads.drain(..) {
+            result = result.and(
+                thread
+                    .join()
+                    .expect("the gateway's threads catch their panics"),
+            );
         }
+        result
     }
 }
 

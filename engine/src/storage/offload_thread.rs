@@ -1,4 +1,4 @@
-//! The offload thread, one per node, which runs the [`Uploader`]. That stores sealed segments and
+//! The offload thread, one per core, which runs the [`Uploader`]. That stores sealed segments and
 //! states in the object store, reads old entries from it, and runs retention and chores.
 //!
 //! - Cores submit requests and poll for results, and never block. The outstanding requests of each
@@ -8,10 +8,11 @@
 //! - The thread ends with the node, and unfinished work starts again after a restart. Multipart
 //!   uploads resume, because the data folder records them.
 
+mod statistics;
+
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -20,11 +21,12 @@ use cold::chores::Plan;
 use cold::key::{FileKeeper, KeyKeeper};
 use cold::location::Location;
 use cold::store::remote::{OpenError, Remote};
-use rustc_hash::FxHashMap;
 use shard::history::orders::{self, Event};
 use shard::merge::merge_segments;
 use shard::offload::{LookupResult, StoreClient, StoreCounts, Upload, UploadResult};
 
+use self::statistics::Statistics;
+use crate::config::Layout;
 use crate::config::archive::{ArchiveOptions, ColdOptions};
 use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
@@ -47,52 +49,18 @@ const SAID_AGAIN: u64 = 600;
 /// The thread's nice value, which gives it a lower priority than the threads that serve clients.
 const NICENESS: i32 = 10;
 
-const COUNTS: usize = size_of::<StoreCounts>() / size_of::<u64>();
-
-/// The thread's statistics, read by all cores.
-#[derive(Debug)]
-struct Counters {
-    counts: [AtomicU64; COUNTS],
-    /// The Unix time in seconds and the text of the last error. Cores read it for status requests,
-    /// without blocking.
-    trouble: Mutex<Option<(u64, Arc<str>)>>,
-    /// The Unix time in seconds since which the store has refused uploads, and its last answer.
-    refusal: Mutex<Option<(u64, Arc<str>)>>,
-}
-
-impl Counters {
-    fn new() -> Self {
-        Self {
-            counts: std::array::from_fn(|_| AtomicU64::new(0)),
-            trouble: Mutex::default(),
-            refusal: Mutex::default(),
-        }
-    }
-
-    fn tell(&self, counts: &StoreCounts) {
-        let values: [u64; COUNTS] = zerocopy::transmute!(*counts);
-        for (counter, value) in self.counts.iter().zip(values) {
-            counter.store(value, Ordering::Relaxed);
-        }
-    }
-
-    fn told(&self) -> StoreCounts {
-        let values: [u64; COUNTS] =
-            std::array::from_fn(|nth| self.counts[nth].load(Ordering::Relaxed));
-        zerocopy::transmute!(values)
-    }
-}
-
 enum Order {
-    /// Upload a core's sealed segment.
-    Store(Arc<Core>, Upload),
+    /// Send all results to this core.
+    Connect(Core),
+    /// Upload a sealed segment.
+    Store(Upload),
     /// Let the manifest of this group have pages.
     AllowPages(u64),
     /// Find the file that holds an entry. The numbers are the core's token, the group and the
     /// entry's index.
-    Find(Arc<Core>, u64, u64, u64),
+    Find(u64, u64, u64),
     /// Carry out an order of the leader of this group.
-    Leader(Arc<Core>, u64, orders::Order),
+    Leader(u64, orders::Order),
     /// Run the chores of these groups, which this node leads.
     Tend(Vec<u64>),
     /// A request to the store has completed.
@@ -116,28 +84,28 @@ pub(crate) struct OffloadThread(Arc<Coordinator>);
 #[derive(Debug)]
 struct Coordinator {
     orders: Sender<Order>,
-    counters: Arc<Counters>,
+    /// The statistics of all offload threads of the node.
+    statistics: Arc<[Statistics]>,
     has_previous_store: bool,
     thread: Option<JoinHandle<()>>,
 }
 
 impl OffloadThread {
-    /// Opens the store and starts the thread of the node that lives in `dir`. Nothing is contacted
-    /// yet.
+    /// Opens the store and starts a thread for each core of the node that lives in `dir`. Nothing is
+    /// contacted yet.
     ///
     /// # Errors
     /// `ColdAddress`, `ColdStore`, and `Start` when the system has no thread left.
-    pub(crate) fn start(
+    pub(crate) fn start_all(
         history: &ArchiveOptions,
         (options, previous): (&ColdOptions, Option<&str>),
         keys: Option<&FolderKeys>,
         cold_keys: Option<FileKeeper>,
-        dir: &Path,
-        notices: Notices,
-    ) -> Result<Self, EngineError> {
+        (dir, layout): (&Path, &Layout),
+        notices: &Notices,
+    ) -> Result<Vec<Self>, EngineError> {
         let is_secret = cold_keys.is_some() || keys.is_some();
-        let (orders, inbox) = channel();
-        let open = |options: &ColdOptions| {
+        let open = |options: &ColdOptions, orders: &Sender<Order>| {
             let keeper =
                 (cold_keys.clone().map(boxed)).or_else(|| Some(Box::new(keys?.provider())));
             let woken = orders.clone();
@@ -147,47 +115,52 @@ impl OffloadThread {
             });
             Remote::open(&location(options)?, keeper, wake).map_err(unusable(options))
         };
-        let store = open(options)?;
-        let previous = previous
-            .map(|address| open(&ColdOptions::at(address.to_owned())))
-            .transpose()?;
-        let has_previous_store = previous.is_some();
-        let policy = options.stay.policy();
-        let remembered = dir.join(uploads::NAME);
-        let mut settings = Settings::new(plan(history, options));
-        (settings.policy, settings.is_encrypted) = (policy, is_secret);
-        (settings.cache_bytes, settings.resumes) = (options.cache.0, uploads::read(&remembered));
-        let counters = Arc::new(Counters::new());
-        let shared = Arc::clone(&counters);
-        let run = move || {
-            let mut uploader = Uploader::new(store, settings);
-            previous
-                .into_iter()
-                .for_each(|previous| uploader.read_also(previous));
-            let work = Work {
-                uploader,
-                remembered,
-                counters: shared,
-                notices,
-                cores: FxHashMap::default(),
-                said: (0, Arc::from("")),
+        let statistics: Arc<[_]> = (0..layout.cores).map(|_| Statistics::default()).collect();
+        let start = |core: u16| {
+            let (orders, inbox) = channel();
+            let store = open(options, &orders)?;
+            let previous = previous
+                .map(|address| open(&ColdOptions::at(address.to_owned()), &orders))
+                .transpose()?;
+            let has_previous_store = previous.is_some();
+            let mut settings = Settings::new(plan(history, options));
+            (settings.policy, settings.is_encrypted) = (options.stay.policy(), is_secret);
+            // A share that cannot hold two files would download them again for every read.
+            let least = options.cache.0.min(2 * history.of_core(0).file_bytes);
+            settings.cache_bytes = least.max(options.cache.0 / u64::from(layout.cores));
+            settings.resumes = uploads::of_core(dir, layout, core);
+            let (remembered, shared) = (uploads::path(dir, core), Arc::clone(&statistics));
+            let notices = notices.clone();
+            let run = move || {
+                let mut uploader = Uploader::new(store, settings);
+                previous
+                    .into_iter()
+                    .for_each(|previous| uploader.read_also(previous));
+                let work = Work {
+                    uploader,
+                    remembered,
+                    statistics: &shared[usize::from(core)],
+                    notices,
+                    core: None,
+                    said: (0, Arc::from("")),
+                };
+                work.run(&inbox);
             };
-            work.run(&inbox);
+            let thread = thread::Builder::new().name(format!("offload-{core}"));
+            let thread = thread
+                .spawn(run)
+                .map_err(|source| EngineError::Start { core, source })?;
+            Ok(Self(Arc::new(Coordinator {
+                orders,
+                statistics: Arc::clone(&statistics),
+                has_previous_store,
+                thread: Some(thread),
+            })))
         };
-        let thread = thread::Builder::new()
-            .name("offload".to_owned())
-            .spawn(run)
-            .map_err(|source| EngineError::Start { core: 0, source })?;
-        let thread = Some(thread);
-        Ok(Self(Arc::new(Coordinator {
-            orders,
-            counters,
-            has_previous_store,
-            thread,
-        })))
+        (0..layout.cores).map(start).collect()
     }
 
-    /// Returns the interface through which one core uses the object store.
+    /// Returns the interface through which the thread's core uses the object store.
     pub(crate) fn store_client(&self, wake: &Wake) -> Box<dyn StoreClient> {
         let (sender, answers) = channel();
         let (finder, found) = channel();
@@ -198,9 +171,10 @@ impl OffloadThread {
             events: reporter,
             wake: wake.function(),
         };
+        // If the thread has ended, no results come any more.
+        let _ = self.0.orders.send(Order::Connect(core));
         Box::new(OffloadClient {
             offload_thread: self.clone(),
-            core: Arc::new(core),
             answers,
             found,
             events,
@@ -268,7 +242,6 @@ fn plan(history: &ArchiveOptions, options: &ColdOptions) -> Plan {
 
 struct OffloadClient {
     offload_thread: OffloadThread,
-    core: Arc<Core>,
     answers: Receiver<UploadResult>,
     found: Receiver<LookupResult>,
     events: Receiver<(u64, Event)>,
@@ -281,14 +254,14 @@ impl StoreClient for OffloadClient {
         if self.waiting >= WAITING_MAX {
             return Err(upload);
         }
-        let order = Order::Store(Arc::clone(&self.core), upload);
+        let order = Order::Store(upload);
         match self.offload_thread.0.orders.send(order) {
             Ok(()) => {
                 self.waiting += 1;
                 Ok(())
             }
             Err(failed) => match failed.0 {
-                Order::Store(_, upload) => Err(upload),
+                Order::Store(upload) => Err(upload),
                 _ => unreachable!("what was sent comes back"),
             },
         }
@@ -308,7 +281,7 @@ impl StoreClient for OffloadClient {
 
     fn find(&mut self, token: u64, group: u64, index: u64) -> bool {
         let has_room = self.finding < FINDING_MAX;
-        let order = Order::Find(Arc::clone(&self.core), token, group, index);
+        let order = Order::Find(token, group, index);
         let is_sent = has_room && self.offload_thread.0.orders.send(order).is_ok();
         self.finding += usize::from(is_sent);
         is_sent
@@ -339,7 +312,7 @@ impl StoreClient for OffloadClient {
     }
 
     fn order(&mut self, group: u64, order: orders::Order) {
-        let order = Order::Leader(Arc::clone(&self.core), group, order);
+        let order = Order::Leader(group, order);
         // If the thread has ended, nothing is uploaded any more.
         let _ = self.offload_thread.0.orders.send(order);
     }
@@ -349,34 +322,32 @@ impl StoreClient for OffloadClient {
     }
 
     fn counts(&self) -> StoreCounts {
-        self.offload_thread.0.counters.told()
+        statistics::counts(&self.offload_thread.0.statistics)
     }
 
     fn trouble(&self) -> Option<(u64, Arc<str>)> {
-        let trouble = self.offload_thread.0.counters.trouble.try_lock();
-        trouble.ok().and_then(|trouble| trouble.clone())
+        statistics::trouble(&self.offload_thread.0.statistics)
     }
 
     fn refusal(&self) -> Option<(u64, Arc<str>)> {
-        let refusal = self.offload_thread.0.counters.refusal.try_lock();
-        refusal.ok().and_then(|refusal| refusal.clone())
+        statistics::refusal(&self.offload_thread.0.statistics)
     }
 }
 
 /// The state of the offload thread.
-struct Work {
+struct Work<'a> {
     uploader: Uploader<Remote>,
     remembered: PathBuf,
-    counters: Arc<Counters>,
+    statistics: &'a Statistics,
     notices: Notices,
-    /// The core of each group for which a request has arrived.
-    cores: FxHashMap<u64, Arc<Core>>,
+    /// The way back to the core, once that has connected.
+    core: Option<Core>,
     /// The Unix time in seconds and the text of the last refusal that was logged.
     said: (u64, Arc<str>),
 }
 
-impl Work {
-    /// Takes requests, runs the uploader, and notifies the cores.
+impl Work<'_> {
+    /// Takes requests, runs the uploader, and notifies the core.
     fn run(mut self, orders: &Receiver<Order>) {
         // The lower priority is optional: without it everything works as well.
         let _ = rustix::process::setpriority_process(None, NICENESS);
@@ -405,19 +376,11 @@ impl Work {
     /// Passes a request to the uploader. Returns false if the thread must end.
     fn take(&mut self, order: Order) -> bool {
         match order {
-            Order::Store(core, upload) => {
-                self.cores.insert(upload.group, core);
-                self.uploader.offer(upload);
-            }
+            Order::Connect(core) => self.core = Some(core),
+            Order::Store(upload) => self.uploader.offer(upload),
             Order::AllowPages(group) => self.uploader.allow_pages(group),
-            Order::Find(core, token, group, index) => {
-                self.cores.insert(group, core);
-                self.uploader.find(token, group, index);
-            }
-            Order::Leader(core, group, order) => {
-                self.cores.insert(group, core);
-                self.uploader.order(group, order);
-            }
+            Order::Find(token, group, index) => self.uploader.find(token, group, index),
+            Order::Leader(group, order) => self.uploader.order(group, order),
             Order::Tend(groups) => {
                 for group in groups {
                     self.uploader
@@ -434,7 +397,7 @@ impl Work {
         if let Some(trouble) = self.uploader.next_trouble() {
             let text = format!("the object store: {trouble}");
             self.notices.say(Severity::Warning, "store", 0, text);
-            if let Ok(mut last) = self.counters.trouble.lock() {
+            if let Ok(mut last) = self.statistics.trouble.lock() {
                 *last = Some((second, trouble.into()));
             }
         }
@@ -446,10 +409,10 @@ impl Work {
                 format!("cannot write {place}, so a restart repeats unfinished uploads: {error}");
             self.notices.say(Severity::Warning, "uploads", 0, text);
         }
-        self.counters.tell(&self.uploader.counts());
+        self.statistics.set_counts(&self.uploader.counts());
         self.tell_refusal(second);
         while let Some((group, answer)) = self.uploader.next_answer() {
-            let Some(core) = self.cores.get(&group) else {
+            let Some(core) = &self.core else {
                 continue;
             };
             let is_sent = match answer {
@@ -467,7 +430,7 @@ impl Work {
     /// ends.
     fn tell_refusal(&mut self, second: u64) {
         let refusal = self.uploader.refusal().map(Arc::<str>::from);
-        let Ok(mut told) = self.counters.refusal.lock() else {
+        let Ok(mut told) = self.statistics.refusal.lock() else {
             return;
         };
         let since = told.as_ref().map_or(second, |told| told.0);

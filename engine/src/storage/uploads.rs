@@ -7,15 +7,18 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use cold::jobs::upload::Resume;
 use cold::key::WrappedKey;
 use cold::name::Segment;
+use raft::ids::GroupId;
 use serde::{Deserialize, Serialize};
 
-/// The file's name in the data folder.
-pub(crate) const NAME: &str = "cold-uploads";
+use crate::config::Layout;
+
+/// The name of core 0's file in the data folder. The other cores append their number.
+const NAME: &str = "cold-uploads";
 /// A longer file is ignored.
 const BYTES_MAX: u64 = 16 << 20;
 
@@ -30,8 +33,25 @@ struct Line {
     parts: Vec<String>,
 }
 
+/// Returns the path of a core's file in the data folder `dir`.
+pub(crate) fn path(dir: &Path, core: u16) -> PathBuf {
+    match core {
+        0 => dir.join(NAME),
+        _ => dir.join(format!("{NAME}-{core}")),
+    }
+}
+
+/// Reads the recorded uploads of a core's groups. Earlier releases keep those of all cores in the
+/// file of core 0.
+pub(crate) fn of_core(dir: &Path, layout: &Layout, core: u16) -> Vec<(Segment, Resume)> {
+    let own = Some(path(dir, core)).filter(|own| own.exists());
+    let mut uploads = read(&own.unwrap_or_else(|| path(dir, 0)));
+    uploads.retain(|(segment, _)| layout.core_of(GroupId(segment.group)) == core);
+    uploads
+}
+
 /// Reads the recorded uploads, and ignores lines that cannot be parsed.
-pub(crate) fn read(path: &Path) -> Vec<(Segment, Resume)> {
+fn read(path: &Path) -> Vec<(Segment, Resume)> {
     let text = crate::config::text::read(path, BYTES_MAX).unwrap_or_default();
     let line = |line: &str| {
         let line: Line = serde_json::from_str(line).ok()?;

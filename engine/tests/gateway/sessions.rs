@@ -266,7 +266,17 @@ fn too_many_results_are_refused_before_anything_is_done() {
 
 #[test]
 fn who_is_gone_is_forgotten_and_told_and_who_is_quiet_is_not() {
-    let bank = Bank::open(Io::Threads, 1, 1, 1);
+    forgets_only_who_is_gone(1);
+}
+
+/// The short-lived sessions never come to the threads of the two that stay.
+#[test]
+fn registrations_at_other_threads_of_the_gateway_end_no_quiet_session() {
+    forgets_only_who_is_gone(4);
+}
+
+fn forgets_only_who_is_gone(cores: u16) {
+    let bank = Bank::open(Io::Threads, 1, cores, 1);
     let mut quiet = Caller::registered(bank.gateway(0), 1);
     let mut reader = Caller::registered(bank.gateway(0), 2);
     assert_eq!(

@@ -6,6 +6,7 @@
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -30,6 +31,10 @@ use crate::problem::{FORBIDDEN, IMPOSSIBLE, Problem, UNAVAILABLE};
 /// The bounds on staleness that have a client, in milliseconds. A request gets the next stricter one.
 const STALENESS_STEPS: [u32; 4] = [10, 100, 1_000, 10_000];
 
+/// Plain writes and lookups each get a client for so many cores. One for every core would take too many of
+/// the cluster's sessions.
+const CORES_PER_CLIENT: u16 = 4;
+
 /// The kinds of calls that never wait for each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
@@ -48,8 +53,9 @@ pub(crate) enum Class {
 pub(crate) struct Clients {
     pub(crate) layout: Layout,
     tls: Option<Tls>,
-    /// The client of each class.
-    plain: [LedgerClient; 6],
+    /// The clients of each class, which take turns.
+    plain: [Vec<LedgerClient>; 6],
+    turn: AtomicUsize,
     /// The clients with a freshness or a durability, each made when it is first needed.
     demanding: Mutex<Vec<(Class, Demand, LedgerClient)>>,
     /// The lock that lets one request at a time ask the cluster for its present members.
@@ -109,18 +115,23 @@ impl Clients {
             }
             Ok::<_, io::Error>((region, gateway))
         });
-        let client = || server.client().map_err(io::Error::other);
+        let clients = |count: u16| {
+            let all = (0..count).map(|_| server.client().map_err(io::Error::other));
+            all.collect::<io::Result<Vec<_>>>()
+        };
+        let busy = server.layout().cores.div_ceil(CORES_PER_CLIENT);
         Ok(Self {
             layout: server.layout().clone(),
             tls: security.tls().cloned(),
             plain: [
-                client()?,
-                client()?,
-                client()?,
-                client()?,
-                client()?,
-                client()?,
+                clients(busy)?,
+                clients(1)?,
+                clients(busy)?,
+                clients(1)?,
+                clients(1)?,
+                clients(1)?,
             ],
+            turn: AtomicUsize::new(0),
             demanding: Mutex::default(),
             discovery: tokio::sync::Mutex::default(),
             region: region.transpose()?,
@@ -130,7 +141,8 @@ impl Clients {
     }
 
     pub(crate) fn plain(&self, class: Class) -> LedgerClient {
-        self.plain[class as usize].clone()
+        let clients = &self.plain[class as usize];
+        clients[self.turn.fetch_add(1, Ordering::Relaxed) % clients.len()].clone()
     }
 
     /// Returns a client whose reads miss at most the writes of this many milliseconds.

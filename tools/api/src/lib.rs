@@ -1,7 +1,7 @@
 //! Serves the ledger as an HTTP/JSON API.
 //!
 //! ```text
-//! listener   accepts connections, and checks their certificates
+//! listener   spreads connections over the threads, and checks their certificates
 //! handler    takes one request from its bytes to its response
 //! changes    the stream of changes, in pages and as server-sent events
 //! rules      amendments of accounts, and the explanations of refusals
@@ -39,15 +39,18 @@ use std::{io, thread};
 
 use engine::Server;
 use engine::security::Security;
-use tokio::sync::oneshot;
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, oneshot};
 
+use crate::budget::Budget;
 use crate::clients::Clients;
 use crate::handler::Handler;
+use crate::limits::CONNECTIONS_MAX;
 
 /// A running API. Dropping it closes its port and its connections.
 #[derive(Debug)]
 pub struct Api {
-    _stop: oneshot::Sender<()>,
+    stops: Vec<oneshot::Sender<()>>,
 }
 
 impl Api {
@@ -57,7 +60,7 @@ impl Api {
         security.tls().is_some() || address.ip().is_loopback()
     }
 
-    /// Serves the ledger of `server` on a thread of its own. `security` must be the server's. In a
+    /// Serves the ledger of `server` on as many threads as the server has cores. `security` must be the server's. In a
     /// region, the server needs a gateway that this process may use without a certificate.
     ///
     /// # Errors
@@ -68,19 +71,45 @@ impl Api {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, cause));
         }
         let handler = Arc::new(Handler::new(Clients::new(server, security)?));
-        let mut builder = tokio::runtime::Builder::new_current_thread();
-        let runtime = builder.enable_all().thread_name("quorate-http").build()?;
+        let connections = Budget::new(CONNECTIONS_MAX, "too many connections are open");
+        let mut api = Self { stops: Vec::new() };
+        let (mut threads, mut first) = (Vec::new(), None);
+        for number in 0..server.layout().cores {
+            let (runtime, (thread, streams)) = (api.spawn(number)?, mpsc::channel(1));
+            let (tls, handler) = (security.tls().cloned(), Arc::clone(&handler));
+            runtime.spawn(listener::receive(
+                streams,
+                tls,
+                Arc::clone(&connections),
+                handler,
+            ));
+            threads.push(thread);
+            first.get_or_insert(runtime);
+        }
+        let runtime = first.expect("a server has a core");
+        let _within = runtime.enter();
         listener.set_nonblocking(true)?;
-        let listener = runtime.block_on(async { tokio::net::TcpListener::from_std(listener) })?;
-        runtime.spawn(listener::accept(listener, security.tls().cloned(), handler));
-        let (stop, stopped) = oneshot::channel();
+        runtime.spawn(listener::accept(
+            tokio::net::TcpListener::from_std(listener)?,
+            threads,
+        ));
+        Ok(api)
+    }
+
+    /// Starts a thread with a runtime of its own, which runs until the API is dropped.
+    fn spawn(&mut self, number: u16) -> io::Result<Handle> {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_all().thread_name("http-blocking").build()?;
+        let (handle, (stop, stopped)) = (runtime.handle().clone(), oneshot::channel());
         let serve = move || {
             // The wait always ends with an error, because the sender is only ever dropped.
             let _ = runtime.block_on(stopped);
             runtime.shutdown_background();
         };
-        let thread = thread::Builder::new().name("quorate-http".to_owned());
-        thread.spawn(serve)?;
-        Ok(Self { _stop: stop })
+        thread::Builder::new()
+            .name(format!("http-{number}"))
+            .spawn(serve)?;
+        self.stops.push(stop);
+        Ok(handle)
     }
 }

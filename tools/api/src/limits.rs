@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// The most connections that are served at once. Each has one request at a time.
 pub(crate) const CONNECTIONS_MAX: usize = 1024;
-/// The most connections that are in their TLS handshake or are being refused. A further one
+/// The most connections of one thread that are in their TLS handshake or are being refused. A further one
 /// replaces the oldest, so that silent connections keep nobody out.
 pub(crate) const ARRIVALS_MAX: usize = 256;
 /// The size limit of a request's first line and headers, which may contain a long cursor.
@@ -13,7 +13,7 @@ pub(crate) const HEAD_BYTES_MAX: usize = 128 << 10;
 pub(crate) const BODY_BYTES_MAX: usize = 8 << 20;
 /// The most events or ids in a request, and the most rows in a reply.
 pub(crate) const ROWS_MAX: usize = 8189;
-/// The most rows that the API's own thread writes as JSON. A longer reply would delay payments.
+/// The most rows that a connection's own thread writes as JSON. A longer reply would delay payments.
 pub(crate) const INLINE_ROWS_MAX: usize = 256;
 
 /// The memory of each of the three kinds of requests: reads, local writes, and writes that wait for

@@ -15,12 +15,12 @@ use net::tls::handshake::{Handshake, Peer};
 use net::tls::name::Holder;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio_rustls::TlsAcceptor;
 
 use crate::budget::{Budget, Share};
 use crate::handler::{Handler, discard};
-use crate::limits::{ARRIVAL_TIME, ARRIVALS_MAX, CONNECTIONS_MAX, HEAD_BYTES_MAX, IDLE_TIME};
+use crate::limits::{ARRIVAL_TIME, ARRIVALS_MAX, HEAD_BYTES_MAX, IDLE_TIME};
 use crate::problem::{FORBIDDEN, Problem};
 use crate::response::Response;
 
@@ -46,13 +46,33 @@ impl Caller {
     }
 }
 
-pub(crate) async fn accept(listener: TcpListener, tls: Option<Tls>, handler: Arc<Handler>) {
-    let connections = Budget::new(CONNECTIONS_MAX, "too many connections are open");
+/// Accepts connections, and hands them to the threads in turn.
+pub(crate) async fn accept(listener: TcpListener, threads: Vec<mpsc::Sender<std::net::TcpStream>>) {
+    for thread in threads.iter().cycle() {
+        match listener
+            .accept()
+            .await
+            .and_then(|(stream, _)| stream.into_std())
+        {
+            // The send fails only while the API stops.
+            Ok(stream) => drop(thread.send(stream).await),
+            Err(_) => tokio::time::sleep(PAUSE).await,
+        }
+    }
+}
+
+/// Serves the connections that one thread gets.
+pub(crate) async fn receive(
+    mut streams: mpsc::Receiver<std::net::TcpStream>,
+    tls: Option<Tls>,
+    connections: Arc<Budget>,
+    handler: Arc<Handler>,
+) {
     // Dropping one of these senders closes a connection that has not been admitted yet.
     let mut arrivals: VecDeque<oneshot::Sender<()>> = VecDeque::new();
-    loop {
-        let Ok((stream, _)) = listener.accept().await else {
-            tokio::time::sleep(PAUSE).await;
+    while let Some(stream) = streams.recv().await {
+        // A connection that the kernel refuses to poll is dropped.
+        let Ok(stream) = TcpStream::from_std(stream) else {
             continue;
         };
         arrivals.retain(|arrival| !arrival.is_closed());

@@ -138,14 +138,36 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         None => found(arguments, arguments.node.unwrap_or(0))?,
     };
     let data_dir = arguments.data_dir.display().to_string();
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    let advice = advice(arguments.cores, arguments.groups, processors);
+    // A node that joins has no choice.
+    let advice = advice.filter(|_| arguments.address.is_none());
+    if let Some(advice) = &advice {
+        ::log::warn!("{advice}");
+    }
     Ok(Answer::done(match output {
         Output::Text => format!("node {node} is formatted in {data_dir}\n"),
         Output::Json => to_json(&Formatted {
             schema_version: SCHEMA_VERSION,
             node,
             data_dir,
+            advice,
         }),
     }))
+}
+
+/// Returns advice if a node with these cores and groups would leave most of the processors idle. A busy
+/// core needs about two, because its gateway, its chapters and its uploads have threads of their own.
+fn advice(cores: u16, groups: u64, processors: usize) -> Option<String> {
+    let (busy, fitting) = (groups.min(cores.into()), (processors as u64 / 2).min(256));
+    (2 * busy < fitting).then(|| {
+        format!(
+            "--cores {cores} --groups {groups} will keep only about {} of this machine's {processors} processors busy, and cannot be changed later; \
+             for more throughput, format empty folders with  --cores {fitting} --groups {}  and spread the accounts over that many ledgers",
+            2 * busy,
+            groups.max(fitting)
+        )
+    })
 }
 
 /// Formats a node of a running cluster; returns its number.
@@ -264,6 +286,23 @@ struct Formatted {
     schema_version: u32,
     node: u32,
     data_dir: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    advice: Option<String>,
+}
+
+#[test]
+fn advice_comes_only_if_most_processors_would_be_idle() {
+    for (cores, groups, processors) in [(1, 1, 2), (1, 1, 4), (8, 8, 32), (16, 1_000, 32)] {
+        assert_eq!(advice(cores, groups, processors), None);
+    }
+    for (cores, groups, processors, wanted) in [
+        (1, 1, 32, "--cores 16 --groups 16 "),
+        (16, 2, 32, "--cores 16 --groups 16 "),
+        (1, 64, 8, "--cores 4 --groups 64 "),
+    ] {
+        let advice = advice(cores, groups, processors).expect("most would be idle");
+        assert!(advice.contains(wanted), "{advice}");
+    }
 }
 
 #[test]

@@ -1,5 +1,4 @@
-//! The archive that is used in production: one folder per core, and background threads that all
-//! cores of a node share.
+//! The archive that is used in production: a folder and two background threads for each core.
 //!
 //! One thread produces the contents of files, and another does the disk I/O. Each passes work that
 //! can wait to a worker with idle priority.
@@ -84,8 +83,8 @@ fn fault(error: &io::Error) -> ArchiveError {
     }
 }
 
-/// A handle to the threads that produce, write and read files for the archives of all cores. Clones
-/// share the threads.
+/// A handle to the threads that produce, write and read files for archives. Clones share the
+/// threads.
 #[derive(Clone, Debug)]
 pub struct ArchiveThread(Arc<ThreadHandle>);
 
@@ -108,6 +107,14 @@ impl ArchiveThread {
     /// # Errors
     /// Fails if a thread cannot be created.
     pub fn start(first: fn()) -> io::Result<Self> {
+        Self::of_core(0, first)
+    }
+
+    /// Starts the threads as [`Self::start`] does, with the number of a core in their names.
+    ///
+    /// # Errors
+    /// Fails if a thread cannot be created.
+    pub fn of_core(core: u16, first: fn()) -> io::Result<Self> {
         let (jobs, commands) = channel();
         let (orders, ordered) = channel();
         let mut handle = ThreadHandle {
@@ -115,14 +122,14 @@ impl ArchiveThread {
             jobs: Some(jobs.clone()),
             threads: Vec::new(),
         };
-        let mut idle = Idle::start("chapters-idle", MAKING_PAUSE_MAX)?;
-        let makes = thread::Builder::new().name("chapters".to_owned());
+        let mut idle = Idle::start(&format!("chapters-{core}-bg"), MAKING_PAUSE_MAX)?;
+        let makes = thread::Builder::new().name(format!("chapters-{core}"));
         handle.threads.push(makes.spawn(move || {
             first();
             making::work(&ordered, &jobs, &mut idle);
         })?);
-        let mut idle = Idle::start("archive-idle", Duration::ZERO)?;
-        let writes = thread::Builder::new().name("archive".to_owned());
+        let mut idle = Idle::start(&format!("archive-{core}-bg"), Duration::ZERO)?;
+        let writes = thread::Builder::new().name(format!("archive-{core}"));
         handle.threads.push(writes.spawn(move || {
             first();
             work(&commands, &mut idle);

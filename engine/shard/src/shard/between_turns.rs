@@ -9,6 +9,7 @@ use crate::history::offload::StoreClient;
 use crate::metrics::counts::MaintenanceCounts;
 use crate::metrics::incident::Incident;
 use crate::metrics::notice::Notice;
+use crate::metrics::slow::SlowRequest;
 use crate::shard::{Counts, Shard, StatusExtension};
 use crate::turn::reply::ReplyCounts;
 use raft::ids::{GroupId, Index, NodeId, Time};
@@ -28,6 +29,13 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
     /// [`ANNEX`](crate::metrics::ANNEX).
     pub fn set_status_annex(&mut self, annex: crate::metrics::StatusAnnex) {
         self.metrics.status_annex = Some(annex);
+    }
+
+    /// Keeps this many of the slowest recent writes and of the slowest reads from now on, and brings the
+    /// caller's `copy` of them up to date. With 0, which is the default, the core records nothing.
+    pub fn slow_requests(&mut self, most: usize, copy: &mut Vec<SlowRequest>, now: Time) {
+        self.metrics.slow.keep(most);
+        self.metrics.slow.refresh(copy, now);
     }
 
     /// Sets the address of core 0 of each node, in the order of the layout, for clients that know

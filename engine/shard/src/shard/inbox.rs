@@ -63,9 +63,10 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             },
             Event::Sent(connection, token, at) => {
                 self.reads.sent(connection, token, now);
-                self.turn
-                    .replies
-                    .left(token, Time(at), &mut self.metrics.watch)
+                let (at, metrics) = (Time(at), &mut self.metrics);
+                if let Some(answered) = self.turn.replies.measure(token, at, &mut metrics.watch) {
+                    metrics.slow.offer(answered, at);
+                }
             }
             Event::Closed(connection) => match self.cluster.peers.by_connection(connection) {
                 Some(peer) => {

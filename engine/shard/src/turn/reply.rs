@@ -13,6 +13,7 @@ use raft::ids::{GroupId, Index, NodeId, Term, Time};
 use rustc_hash::FxHashMap;
 
 use crate::group::replica::{Asked, Stamps};
+use crate::metrics::slow::Answered;
 use crate::metrics::stopwatch::{Stage, Stopwatch};
 use crate::turn::unsent::Unsent;
 
@@ -24,7 +25,7 @@ pub struct Replies {
     /// The number of unanswered requests on each connection.
     pub open: FxHashMap<ConnectionId, u32>,
     /// The timestamps of the requests whose reply the transport has not yet handed to the kernel.
-    leaving: Vec<Option<(ConnectionId, Stamps)>>,
+    leaving: Vec<Option<(ConnectionId, Answered)>>,
     leaving_free: Vec<u32>,
     pub(crate) unsent: Unsent,
     /// The number of this core, which every reply names in its head.
@@ -102,7 +103,15 @@ impl Replies {
         stamps: Stamps,
     ) -> u64 {
         self.counts.answered += 1;
-        let token = self.track(connection, stamps);
+        let (group, operation) = (head.group, head.operation);
+        let token = self.track(
+            connection,
+            Answered {
+                group,
+                operation,
+                stamps,
+            },
+        );
         let mut reply = self.head(head, Status::Ok);
         reply.index = position.index.0;
         reply.term = position.term.0;
@@ -183,9 +192,9 @@ impl Replies {
     /// closes.
     pub(crate) fn count_last(&mut self) {
         if let Some((connection, mut outgoing)) = self.queue.pop() {
-            let stamps = self.untrack(outgoing.token);
+            let answered = self.untrack(outgoing.token);
             let bytes = outgoing.bulk.iter().map(Bytes::len).sum();
-            outgoing.token = self.unsent.insert(connection, bytes, stamps);
+            outgoing.token = self.unsent.insert(connection, bytes, answered);
             self.queue.push((connection, outgoing));
         }
     }
@@ -197,8 +206,8 @@ impl Replies {
         }
     }
 
-    fn track(&mut self, connection: ConnectionId, stamps: Stamps) -> u64 {
-        let way = Some((connection, stamps));
+    fn track(&mut self, connection: ConnectionId, answered: Answered) -> u64 {
+        let way = Some((connection, answered));
         let slot = match self.leaving_free.pop() {
             Some(slot) => {
                 self.leaving[slot as usize] = way;
@@ -212,13 +221,13 @@ impl Replies {
         u64::from(slot) + 1
     }
 
-    fn untrack(&mut self, token: u64) -> Option<Stamps> {
+    fn untrack(&mut self, token: u64) -> Option<Answered> {
         let Ok(slot) = u32::try_from(token.checked_sub(1)?) else {
             return self.unsent.remove(token);
         };
-        let (_, stamps) = self.leaving.get_mut(slot as usize)?.take()?;
+        let (_, answered) = self.leaving.get_mut(slot as usize)?.take()?;
         self.leaving_free.push(slot);
-        Some(stamps)
+        Some(answered)
     }
 
     /// Forgets the unanswered requests and the timestamps of a connection that was closed.
@@ -266,25 +275,21 @@ impl Replies {
     /// Records the latencies of a request after the last byte of its reply was handed to the
     /// kernel.
     pub fn left(&mut self, token: u64, at: Time, watch: &mut Stopwatch) {
-        let Some(stamps) = self.untrack(token) else {
-            return;
-        };
-        if stamps.committed == Time(0) {
-            watch.record(Stage::Read, at.since(stamps.began));
-            return;
+        self.measure(token, at, watch);
+    }
+
+    /// Acts as [`Self::left`], and returns the request if it is a measured one.
+    pub(crate) fn measure(
+        &mut self,
+        token: u64,
+        at: Time,
+        watch: &mut Stopwatch,
+    ) -> Option<Answered> {
+        let answered = self.untrack(token)?;
+        answered.each_stage(at, |(stage, from, to)| watch.record(stage, to.since(from)));
+        if !answered.is_read() {
+            watch.record(Stage::Server, at.since(answered.stamps.began));
         }
-        let way = [
-            (Stage::Arrive, stamps.began, stamps.arrived),
-            (Stage::Receive, stamps.arrived, stamps.received),
-            (Stage::Decide, stamps.received, stamps.decided),
-            (Stage::Persist, stamps.decided, stamps.durable),
-            (Stage::Replicate, stamps.durable, stamps.committed),
-            (Stage::Apply, stamps.committed, stamps.applied),
-            (Stage::Reply, stamps.applied, at),
-            (Stage::Server, stamps.began, at),
-        ];
-        for (stage, from, to) in way {
-            watch.record(stage, to.since(from));
-        }
+        Some(answered)
     }
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use net::transport::ConnectionId;
 
-use crate::group::replica::Stamps;
 use crate::limits;
+use crate::metrics::slow::Answered;
 
 /// The tokens of these replies begin here, beyond those of all other replies.
 const FIRST_TOKEN: u64 = 1 << 33;
@@ -17,7 +17,7 @@ const OVERHEAD_BYTES: usize = 512;
 struct Reply {
     connection: ConnectionId,
     bytes: usize,
-    stamps: Option<Stamps>,
+    answered: Option<Answered>,
 }
 
 /// The counted replies of one core.
@@ -35,7 +35,7 @@ impl Unsent {
         &mut self,
         connection: ConnectionId,
         body_bytes: usize,
-        stamps: Option<Stamps>,
+        answered: Option<Answered>,
     ) -> u64 {
         let (token, bytes) = (FIRST_TOKEN + self.made, OVERHEAD_BYTES + body_bytes);
         self.made += 1;
@@ -45,17 +45,17 @@ impl Unsent {
             Reply {
                 connection,
                 bytes,
-                stamps,
+                answered,
             },
         );
         token
     }
 
-    /// Forgets a reply, and returns the timestamps of its request if they are measured.
-    pub(super) fn remove(&mut self, token: u64) -> Option<Stamps> {
+    /// Forgets a reply, and returns its request if that is measured.
+    pub(super) fn remove(&mut self, token: u64) -> Option<Answered> {
         let reply = self.replies.remove(&token)?;
         self.bytes -= reply.bytes;
-        reply.stamps
+        reply.answered
     }
 
     /// Forgets the replies of a connection that was closed.

@@ -1,6 +1,7 @@
 //! An in-process channel between the gateway and a core of the same node.
 //!
-//! - To the core, the channel looks like a client connection that opens once and never closes.
+//! - The channel has a lane for each thread of the gateway, so these threads share no queue. To the
+//!   core, each lane looks like a client connection that opens once and never closes.
 //! - Request bodies are shared, never copied. Their checksums travel with them, so the log still
 //!   detects corruption in memory.
 //! - Each direction preserves order. A receiver checks its queue and marks itself asleep under one
@@ -18,22 +19,38 @@ use raft::ids::Time;
 
 use crate::runtime::driver::wake::Wake;
 
-/// The connection id under which the core sees the channel. Socket ids count up from 1 and never
-/// reach this value.
-pub(crate) const CONNECTION: ConnectionId = ConnectionId(u64::MAX);
+/// The connection id under which the core sees the first lane. The other lanes count down from it.
+/// Socket ids count up from 1, and never get that far.
+const CONNECTION: ConnectionId = ConnectionId(u64::MAX);
 
-/// The number of request bytes after which one poll stops taking requests from the channel.
+const fn connection_of(lane: usize) -> ConnectionId {
+    ConnectionId(CONNECTION.0 - lane as u64)
+}
+
+/// The number of request bytes after which one poll stops taking requests from a lane.
 const LOOK_BYTES: usize = 8 << 20;
-/// The maximum number of requests that one poll takes from the channel.
+/// The maximum number of requests that one poll takes from a lane.
 const LOOK_QUESTIONS: usize = 1024;
 
 /// Both directions between one core and the gateway. One per core of a node with a gateway; cloning
 /// clones the handle.
-#[derive(Clone, Debug, Default)]
-pub struct GatewayChannel(Arc<Ends>);
+#[derive(Clone, Debug)]
+pub struct GatewayChannel {
+    lanes: Arc<[Lane]>,
+    /// The lane that the gateway's end of this handle uses.
+    own: usize,
+}
 
+impl Default for GatewayChannel {
+    fn default() -> Self {
+        Self::with_lanes(1)
+    }
+}
+
+/// The queues between a core and one thread of the gateway. No two lanes share a cache line.
 #[derive(Debug, Default)]
-struct Ends {
+#[repr(align(64))]
+struct Lane {
     questions: Direction<Frame>,
     answers: Direction<Outgoing>,
 }
@@ -114,92 +131,132 @@ impl<T> Direction<T> {
 
 /// The gateway's end.
 impl GatewayChannel {
+    /// Creates the channel to a gateway with this many threads.
+    pub(crate) fn with_lanes(count: usize) -> Self {
+        let lanes = (0..count).map(|_| Lane::default()).collect();
+        Self { lanes, own: 0 }
+    }
+
+    pub(crate) fn lanes(&self) -> usize {
+        self.lanes.len()
+    }
+
+    /// Returns the handle for the gateway's thread with this number.
+    pub(crate) fn of_thread(&self, own: usize) -> Self {
+        Self {
+            own,
+            ..self.clone()
+        }
+    }
+
+    fn lane(&self) -> &Lane {
+        &self.lanes[self.own]
+    }
+
     /// Registers the handle that wakes the gateway when answers arrive.
     pub(crate) fn wakes_gateway(&self, wake: Wake) {
-        // Each gateway has channels of its own, so this is set once.
-        let _ = self.0.answers.wake.set(wake);
+        // Each thread has a lane of its own, so this is set once.
+        let _ = self.lane().answers.wake.set(wake);
     }
 
     /// Queues requests for the core.
     pub(crate) fn ask(&self, questions: impl Iterator<Item = Frame>) {
-        self.0.questions.put(questions);
+        self.lane().questions.put(questions);
     }
 
     /// Passes all queued answers to `to`.
     pub(crate) fn hear(&self, to: impl FnMut(Outgoing)) {
-        self.0.answers.take(|_| true, to);
+        self.lane().answers.take(|_| true, to);
     }
 
     /// Returns true if no answer is queued. The next answer then wakes the gateway.
     pub(crate) fn gateway_may_sleep(&self) -> bool {
-        self.0.answers.may_sleep()
+        self.lane().answers.may_sleep()
     }
 }
 
-/// The core's end of the channel, as a connection of its transport.
+/// The core's end of the channel, as connections of its transport.
 #[derive(Debug)]
 pub(crate) struct CoreEnd {
-    channel: GatewayChannel,
+    lanes: Arc<[Lane]>,
     is_open: bool,
-    /// The answers to hand to the gateway at the next flush.
-    answers: Vec<Outgoing>,
-    /// The tokens of flushed answers with their flush times, which the next poll reports as
-    /// `Event::Sent`.
-    left: Vec<(u64, Time)>,
+    /// For each lane, the answers to hand to the gateway at the next flush.
+    answers: Vec<Vec<Outgoing>>,
+    /// The lanes that have such answers.
+    answered: Vec<usize>,
+    /// The `Event::Sent` of flushed answers, which the next poll reports.
+    left: Vec<Event>,
 }
 
 impl CoreEnd {
     /// Creates the core's end of a channel. `wake` is used to wake the core when requests arrive.
-    pub(crate) fn of(channel: GatewayChannel, wake: Wake) -> Self {
-        let _ = channel.0.questions.wake.set(wake);
+    pub(crate) fn of(GatewayChannel { lanes, .. }: GatewayChannel, wake: Wake) -> Self {
+        for lane in lanes.iter() {
+            let _ = lane.questions.wake.set(wake.clone());
+        }
         Self {
-            channel,
+            answers: lanes.iter().map(|_| Vec::new()).collect(),
+            lanes,
             is_open: false,
-            answers: Vec::new(),
+            answered: Vec::new(),
             left: Vec::new(),
         }
     }
 
-    /// Appends a bounded number of queued requests to `events`, as events of the channel's
-    /// connection.
+    /// Returns the lane that has this connection id, or `None` for a socket.
+    pub(crate) fn lane_of(&self, connection: ConnectionId) -> Option<usize> {
+        let lane = usize::try_from(CONNECTION.0 - connection.0).ok();
+        lane.filter(|lane| *lane < self.lanes.len())
+    }
+
+    /// Appends a bounded number of each lane's queued requests to `events`.
     pub(crate) fn poll(&mut self, events: &mut Vec<Event>) {
         if !self.is_open {
             self.is_open = true;
-            events.push(Event::Opened(CONNECTION, Remote::Client));
+            let opened = |lane| Event::Opened(connection_of(lane), Remote::Client);
+            events.extend((0..self.lanes.len()).map(opened));
         }
-        let sent = |(token, at): (u64, Time)| Event::Sent(CONNECTION, token, at.0);
-        events.extend(self.left.drain(..).map(sent));
-        let (mut bytes, mut count) = (0, 0);
-        let wants = |frame: &Frame| {
-            let fits = bytes < LOOK_BYTES && count < LOOK_QUESTIONS;
-            bytes += frame.bulk.len();
-            count += 1;
-            fits
-        };
-        let received = |frame| events.push(Event::Received(CONNECTION, frame));
-        self.channel.0.questions.take(wants, received);
+        events.append(&mut self.left);
+        for (number, lane) in self.lanes.iter().enumerate() {
+            let (mut bytes, mut count) = (0, 0);
+            let wants = |frame: &Frame| {
+                let fits = bytes < LOOK_BYTES && count < LOOK_QUESTIONS;
+                bytes += frame.bulk.len();
+                count += 1;
+                fits
+            };
+            let received = |frame| events.push(Event::Received(connection_of(number), frame));
+            lane.questions.take(wants, received);
+        }
     }
 
-    /// Queues an answer, which leaves with the next flush.
-    pub(crate) fn send(&mut self, frame: Outgoing) {
-        self.answers.push(frame);
+    /// Queues an answer in a lane, which leaves with the next flush.
+    pub(crate) fn send(&mut self, lane: usize, frame: Outgoing) {
+        if self.answers[lane].is_empty() {
+            self.answered.push(lane);
+        }
+        self.answers[lane].push(frame);
     }
 
     /// Hands the queued answers to the gateway.
     pub(crate) fn flush(&mut self, now: impl FnOnce() -> Time) {
-        if self.answers.is_empty() {
+        if self.answered.is_empty() {
             return;
         }
         let at = now();
-        let tokens = self.answers.iter().map(|frame| frame.token);
-        self.left
-            .extend(tokens.filter(|&token| token != 0).map(|token| (token, at)));
-        self.channel.0.answers.put(self.answers.drain(..));
+        for lane in self.answered.drain(..) {
+            let answers = &mut self.answers[lane];
+            let tokens = answers.iter().map(|frame| frame.token);
+            let sent = |token| Event::Sent(connection_of(lane), token, at.0);
+            self.left
+                .extend(tokens.filter(|&token| token != 0).map(sent));
+            self.lanes[lane].answers.put(answers.drain(..));
+        }
     }
 
     /// Returns true if no request is queued. The next request then wakes the core.
     pub(crate) fn may_sleep(&self) -> bool {
-        self.channel.0.questions.may_sleep()
+        self.lanes.iter().all(|lane| lane.questions.may_sleep())
     }
 }
 
@@ -261,6 +318,27 @@ mod tests {
     }
 
     #[test]
+    fn each_thread_of_the_gateway_hears_only_its_own_answers() {
+        let channel = GatewayChannel::with_lanes(3);
+        let mut core_end = CoreEnd::of(channel.clone(), counting().0);
+        channel
+            .of_thread(2)
+            .ask([question(&Bytes::new())].into_iter());
+        assert!(!core_end.may_sleep());
+        let mut events = Vec::new();
+        core_end.poll(&mut events);
+        let [_, _, Event::Opened(opened, _), Event::Received(from, _)] = events[..] else {
+            panic!("{events:?}");
+        };
+        assert_eq!(opened, from);
+        assert_eq!(core_end.lane_of(net::transport::ConnectionId(1)), None);
+        core_end.send(core_end.lane_of(from).unwrap(), Outgoing::default());
+        core_end.flush(|| Time(1));
+        let has_answer = |thread| !channel.of_thread(thread).gateway_may_sleep();
+        assert_eq!([0, 1, 2].map(has_answer), [false, false, true]);
+    }
+
+    #[test]
     fn questions_are_lent_in_order_and_wake_only_who_sleeps() {
         let (wake, woken) = counting();
         let channel = GatewayChannel::default();
@@ -300,10 +378,13 @@ mod tests {
         let mut core_end = CoreEnd::of(channel.clone(), counting().0);
         assert!(channel.gateway_may_sleep());
         let token = 7;
-        core_end.send(Outgoing {
-            token,
-            ..Outgoing::bare(Kind::REPLY, &[5])
-        });
+        core_end.send(
+            0,
+            Outgoing {
+                token,
+                ..Outgoing::bare(Kind::REPLY, &[5])
+            },
+        );
         assert_eq!(woken.load(Ordering::Relaxed), 0);
         core_end.flush(|| Time(9));
         core_end.flush(|| unreachable!("nothing is left to hand over"));
@@ -333,7 +414,7 @@ mod tests {
                     let came = questions_of(&mut core_end);
                     seen += came.len() as u64;
                     for body in came {
-                        core_end.send(Outgoing::bare(Kind::REPLY, &body));
+                        core_end.send(0, Outgoing::bare(Kind::REPLY, &body));
                     }
                     core_end.flush(|| Time(1));
                     if seen < ROUNDS && core_end.may_sleep() {

@@ -24,7 +24,7 @@ use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
 use crate::network::access::allows;
 use crate::runtime::driver::CoreConfig;
-use crate::runtime::driver::gateway_channel::{CONNECTION, CoreEnd, GatewayChannel};
+use crate::runtime::driver::gateway_channel::{CoreEnd, GatewayChannel};
 use crate::runtime::driver::wake::Wake;
 
 /// The network of a core.
@@ -71,6 +71,11 @@ impl Sockets {
         let core_end = |channel: &GatewayChannel| CoreEnd::of(channel.clone(), wake.clone());
         let core_end = config.hatch.as_ref().map(core_end);
         self.core_end = core_end.map(|core_end| Rc::new(RefCell::new(core_end)));
+    }
+
+    /// Returns the lane of the gateway's channel that has this connection id, if any has.
+    fn lane_of(&self, connection: ConnectionId) -> Option<usize> {
+        self.core_end.as_ref()?.borrow().lane_of(connection)
     }
 
     /// Returns true if no request from the gateway is queued. The next request then wakes the core.
@@ -129,12 +134,12 @@ impl Transport for Sockets {
     }
 
     fn offer(&mut self, to: ConnectionId, frame: &mut Outgoing) -> Result<(), SendError> {
-        match &self.core_end {
-            Some(core_end) if to == CONNECTION => {
-                core_end.borrow_mut().send(std::mem::take(frame));
+        match self.core_end.as_ref().zip(self.lane_of(to)) {
+            Some((core_end, lane)) => {
+                core_end.borrow_mut().send(lane, std::mem::take(frame));
                 Ok(())
             }
-            _ => self.tcp.borrow_mut().offer(to, frame),
+            None => self.tcp.borrow_mut().offer(to, frame),
         }
     }
 
@@ -151,9 +156,9 @@ impl Transport for Sockets {
     }
 
     fn holder(&self, connection: ConnectionId) -> Option<Holder> {
-        match connection {
-            CONNECTION => Some(Holder::Node(self.node)),
-            _ => self.tcp.borrow().holder(connection),
+        match self.lane_of(connection) {
+            Some(_) => Some(Holder::Node(self.node)),
+            None => self.tcp.borrow().holder(connection),
         }
     }
 

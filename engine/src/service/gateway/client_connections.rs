@@ -69,6 +69,8 @@ pub struct ClientConnections {
     /// been released.
     pool: Pool,
     counters: Arc<Counters>,
+    /// The number of open connections.
+    open: u64,
     /// The TLS configuration for new connections, or `None` for plain TCP.
     reception: Option<Reception>,
     /// Connections that may be read without another event from the kernel.
@@ -89,6 +91,7 @@ impl ClientConnections {
             base,
             pool: Pool::new(limits::CLIENT_POOL_BYTES),
             counters,
+            open: 0,
             reception: None,
             ready: VecDeque::new(),
             gone: Vec::new(),
@@ -104,7 +107,12 @@ impl ClientConnections {
     /// Returns true if there are no connections.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.places.iter().all(Option::is_none)
+        self.open == 0
+    }
+
+    /// Returns the number of open connections.
+    pub(crate) const fn open(&self) -> u64 {
+        self.open
     }
 
     /// Returns the connection that is registered under this poll token.
@@ -155,8 +163,9 @@ impl ClientConnections {
         let free = self.places.iter().position(Option::is_none);
         if free.is_none() {
             let most = limits::CLIENT_CONNECTIONS_MAX;
-            let text =
-                format!("the gateway has {most} connections, its limit: a client is disconnected");
+            let text = format!(
+                "each thread of the gateway has {most} connections, its limit: a client is disconnected"
+            );
             (self.counters).say(Severity::Warning, "client disconnected", 0, text);
         }
         let Some(place) = free.or_else(|| self.crowd_out(origin)) else {
@@ -257,9 +266,11 @@ impl ClientConnections {
         self.close(id);
     }
 
-    fn count(&self) {
+    fn count(&mut self) {
         let here = self.places.iter().flatten().count();
-        self.counters.connections.set(here as u64);
+        self.counters
+            .connections
+            .set_part(&mut self.open, here as u64);
     }
 
     /// Handles the kernel's report that the connection is readable or writable.

@@ -12,7 +12,7 @@
 //!   write only once per session and request number.
 //! - The first answer to a sub-request counts, and later ones are ignored.
 //! - Nodes are identified by their `place`, which is their index in the layout.
-//! - Each gateway and each ledger client has one coordinator.
+//! - Each thread of a gateway and each ledger client has one coordinator.
 
 mod claims;
 mod client_request;
@@ -62,7 +62,8 @@ use crate::service::gateway::coordinator::stale_reads::StaleReads;
 use crate::service::gateway::coordinator::ways::Ways;
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::limits;
-use crate::service::gateway::origins::{Allowances, Origin};
+use crate::service::gateway::origins::Origin;
+use crate::service::gateway::registrations::Registrations;
 use crate::service::gateway::shapes::shape_of;
 use crate::service::region::abroad::Abroad;
 use crate::telemetry::notices::Severity;
@@ -144,7 +145,9 @@ pub struct Coordinator {
     /// Maps each client's id to the key of its current request in `in_flight`.
     under_way: FxHashMap<u128, u64>,
     per_connection: FxHashMap<ClientConnectionId, (usize, u32)>,
-    allowances: Allowances,
+    registrations: Arc<Registrations>,
+    /// This coordinator's parts of the gauges of open requests and of their bytes.
+    gauged: (u64, u64),
     known: FxHashMap<u128, Known>,
     ways: Ways,
     presence: Presence,
@@ -205,7 +208,8 @@ impl Coordinator {
             due: BTreeSet::new(),
             under_way: FxHashMap::default(),
             per_connection: FxHashMap::default(),
-            allowances: Allowances::default(),
+            registrations: Arc::default(),
+            gauged: (0, 0),
             known: FxHashMap::default(),
             ways: Ways::default(),
             presence: Presence::default(),
@@ -226,6 +230,20 @@ impl Coordinator {
             wall: 1,
             next_caller: None,
             has_callers: false,
+        }
+    }
+
+    /// Makes this the coordinator of one of several threads, which share their `registrations`.
+    #[must_use]
+    pub(crate) fn sharing(mut self, registrations: Arc<Registrations>) -> Self {
+        self.registrations = registrations;
+        self
+    }
+
+    /// Sends the keep-alives that the registrations at any thread of the gateway have made necessary.
+    pub(crate) fn follow_registrations(&mut self, now: Time, out: &mut Vec<Effect>) {
+        if self.presence.follow(self.registrations.total()) {
+            self.send_keep_alives(now, out);
         }
     }
 
@@ -472,7 +490,10 @@ impl Coordinator {
                 return;
             }
         }
-        if registers > 0 && self.place.is_some() && !self.allowances.take(connection.origin, now) {
+        if registers > 0
+            && self.place.is_some()
+            && !self.registrations.allow(connection.origin, now)
+        {
             self.counters.flooded.add(1);
             return;
         }
@@ -491,8 +512,8 @@ impl Coordinator {
         self.under_way.insert(request.client, id);
         self.update_open();
         if registers > 0 && self.place.is_some() {
-            self.presence.registers();
-            self.send_keep_alives(now, out);
+            self.registrations.count();
+            self.follow_registrations(now, out);
         }
         self.begin(id, now, out);
     }
@@ -582,8 +603,12 @@ impl Coordinator {
         }
     }
 
-    fn update_open(&self) {
-        self.counters.requests_open.set(self.in_flight.len() as u64);
-        self.counters.request_bytes_open.set(self.bytes as u64);
+    fn update_open(&mut self) {
+        let (requests, bytes) = (
+            &self.counters.requests_open,
+            &self.counters.request_bytes_open,
+        );
+        requests.set_part(&mut self.gauged.0, self.in_flight.len() as u64);
+        bytes.set_part(&mut self.gauged.1, self.bytes as u64);
     }
 }

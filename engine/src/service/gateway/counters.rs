@@ -1,6 +1,6 @@
 //! The gateway's counters and gauges, which `quorate status` shows.
 //!
-//! Only the gateway's thread writes them, and any thread may read them. A value may be slightly
+//! Only the gateway's threads write them, and any thread may read them. A value may be slightly
 //! stale, but is never torn.
 
 use std::sync::OnceLock;
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::telemetry::notices::{Notices, Severity};
 
-/// A number that one thread changes and others read.
+/// A number that some threads change and others read.
 #[derive(Debug, Default)]
 pub struct Count(AtomicU64);
 
@@ -23,6 +23,11 @@ impl Count {
     /// Sets the value.
     pub fn set(&self, value: u64) {
         self.0.store(value, Ordering::Relaxed);
+    }
+
+    /// Changes one thread's `part` of a gauge to `value`. The gauge is the sum of all parts.
+    pub(crate) fn set_part(&self, part: &mut u64, value: u64) {
+        self.add(value.wrapping_sub(std::mem::replace(part, value)));
     }
 
     /// Returns the value.

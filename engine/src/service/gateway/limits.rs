@@ -2,7 +2,7 @@
 //!
 //! The resources that clients may hold are bounded per client and in total. A client that stalls
 //! within a message, sends too much or does not read loses its own connection, and does not affect
-//! others.
+//! others. A limit holds for each thread of the gateway, unless it says otherwise.
 
 use net::tigerbeetle::operation::MESSAGE_BYTES_MAX;
 use shard::limits::{SESSIONS_MAX, WAITING_BYTES_MAX};
@@ -28,7 +28,7 @@ pub const STALL_NS: u64 = 30 * SECOND;
 pub const REQUESTS_PER_CONNECTION: usize = 64;
 /// Sessions that one connection may register.
 pub const REGISTERS_PER_CONNECTION: u32 = 64;
-/// The burst of sessions that one origin may register. One more is allowed after each
+/// The burst of sessions that one origin may register at all threads together. One more is allowed after each
 /// [`REGISTER_EVERY_NS`]. The burst is twice the size of a group's session table, since more would
 /// only evict earlier sessions.
 pub const REGISTERS_PER_ORIGIN: u64 = 2 * SESSIONS_MAX as u64;
@@ -45,8 +45,8 @@ pub const REQUEST_BYTES_MAX: usize = 256 * MESSAGE_BYTES_MAX;
 pub const PARTS_MAX: usize = 65_536;
 /// The maximum number of unanswered sub-requests per core. Further ones wait in the gateway.
 pub const IN_FLIGHT_PER_UPSTREAM: usize = 1024;
-/// The maximum bytes of unanswered requests at a core of this node, though one request is always
-/// allowed. Further requests wait in the gateway, so that the core does not refuse them as busy.
+/// The maximum bytes of all threads' unanswered requests at a core of this node, though each thread
+/// may always have one. Further requests wait in the gateway, so that the core does not refuse them as busy.
 pub const CHANNEL_BYTES_MAX: usize = WAITING_BYTES_MAX / 2;
 /// The maximum number of one read's sub-requests that are in flight.
 pub(crate) const READ_WINDOW: usize = 128;

@@ -1,50 +1,48 @@
-//! The gateway's event loop: reads connections that are ready, carries out the coordinator's
+//! The event loop of a gateway's thread: reads connections that are ready, carries out the coordinator's
 //! actions, and sleeps until the next event.
 //!
-//! It has one thread and one poll, and without clients it sleeps until one connects.
+//! It has one poll, and without clients it sleeps until one connects.
 
 use std::io::ErrorKind;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use mio::net::TcpListener;
-use mio::{Events, Interest, Poll, Token, Waker};
+use mio::{Events, Poll, Token};
 use net::tigerbeetle::message::Message;
+use net::tls::stream::Reception;
 use raft::ids::Time;
 
 use crate::config::Layout;
 use crate::config::clock::SystemClock;
 use crate::network::addresses::lookup::Lookup;
-use crate::network::local_users::{Stranger, UserCheck};
 use crate::runtime::driver::busy_poll::BusyPoll;
 use crate::runtime::driver::gateway_channel::GatewayChannel;
+use crate::service::gateway::acceptor::{Acceptor, Inlet, LISTENER};
 use crate::service::gateway::client_connections::ClientConnections;
 use crate::service::gateway::coordinator::notes::Note;
 use crate::service::gateway::coordinator::{Coordinator, Effect};
 use crate::service::gateway::counters::Counters;
+use crate::service::gateway::registrations::Registrations;
 use crate::service::gateway::upstreams::{Question, Upstreams};
-use crate::service::gateway::{GatewaySecurity, Reach, delegates, limits};
+use crate::service::gateway::{Reach, delegates, limits};
 
-const LISTENER: Token = Token(usize::MAX);
 /// The token of the waker by which other threads wake the gateway.
 pub(crate) const WAKER: Token = Token(usize::MAX - 1);
 /// The first poll token for client connections. Lower tokens belong to upstream connections, whose
 /// number grows when nodes join.
 const CLIENTS: usize = 1 << 24;
 const EVENTS: usize = 1024;
-const ACCEPTS_PER_TURN: usize = 64;
 /// The polling interval while the listener fails or no receive buffer is free. No event signals the
 /// end of either condition.
 const RETRY: Duration = Duration::from_millis(5);
 
-/// Everything the gateway's thread owns.
+/// Everything that one thread of the gateway owns.
 pub(crate) struct EventLoop {
     poll: Poll,
-    listener: TcpListener,
-    /// The check of new connections, if only certain local users may connect without a certificate.
-    user_check: Option<UserCheck<IpAddr>>,
+    /// The listener, which only the first thread has.
+    acceptor: Option<Acceptor>,
+    inlet: Inlet,
     cluster: u64,
     has_peers: bool,
     coordinator: Coordinator,
@@ -53,68 +51,63 @@ pub(crate) struct EventLoop {
     touched: Vec<usize>,
     effects: Vec<Effect>,
     swept_at: Time,
-    acceptable: bool,
-    /// The listener failed because open files or memory ran out; no event reports when that is
-    /// over.
-    accepts_later: bool,
     counters: Arc<Counters>,
     busy_poll: BusyPoll,
     /// The handle for host name lookups, if any node is addressed by name.
-    pub(crate) lookup: Option<Lookup>,
+    lookup: Option<Lookup>,
+}
+
+/// The settings and the handles that all threads of a gateway have in common.
+pub(super) struct Common<'a> {
+    pub(super) layout: &'a Layout,
+    /// The index of the gateway's node in the layout.
+    pub(super) place: usize,
+    pub(super) reach: Reach,
+    /// The TLS configuration for connections to other nodes, and for those from clients.
+    pub(super) tls: Option<(Reception, Reception)>,
+    pub(super) lookup: Option<Lookup>,
+    pub(super) awake_ns: u64,
+    pub(super) counters: &'a Arc<Counters>,
+    pub(super) registrations: Arc<Registrations>,
 }
 
 impl EventLoop {
-    pub(crate) fn new(
+    pub(super) fn new(
+        common: &Common,
         poll: Poll,
-        mut listener: TcpListener,
-        (layout, place, reach): (&Layout, usize, Reach),
+        (acceptor, inlet): (Option<Acceptor>, Inlet),
         channels: &[GatewayChannel],
-        awake_ns: u64,
-        counters: &Arc<Counters>,
-    ) -> std::io::Result<Self> {
-        poll.registry()
-            .register(&mut listener, LISTENER, Interest::READABLE)?;
+    ) -> Self {
+        let (layout, place, counters) = (common.layout, common.place, common.counters);
         let mut upstreams = Upstreams::with_channels(layout, 0, place, channels);
-        if let Some(abroad) = &reach.abroad {
+        if let Some(abroad) = &common.reach.abroad {
             upstreams.reach(abroad);
         }
+        let mut connections = ClientConnections::new(CLIENTS, Arc::clone(counters));
+        if let Some((cores, clients)) = common.tls.clone() {
+            upstreams.secure(cores);
+            connections.secure(clients);
+        }
         let coordinator = Coordinator::new(layout.clone(), place, Arc::clone(counters));
-        Ok(Self {
-            connections: ClientConnections::new(CLIENTS, Arc::clone(counters)),
+        Self {
+            connections,
             coordinator: coordinator
-                .reaching(reach.abroad)
-                .with_stale_reads(reach.stale_reads_ms),
+                .sharing(Arc::clone(&common.registrations))
+                .reaching(common.reach.abroad.clone())
+                .with_stale_reads(common.reach.stale_reads_ms),
             poll,
-            listener,
-            user_check: None,
+            acceptor,
+            inlet,
             cluster: layout.cluster,
             has_peers: layout.nodes.len() > 1,
             upstreams,
             touched: Vec::new(),
             effects: Vec::new(),
             swept_at: SystemClock.now(),
-            acceptable: true,
-            accepts_later: false,
             counters: Arc::clone(counters),
-            busy_poll: BusyPoll::new(awake_ns),
-            lookup: None,
-        })
-    }
-
-    /// Enables TLS for the connections from clients and to other nodes, and the check of local
-    /// users, as far as they are configured.
-    pub(crate) fn secure(
-        &mut self,
-        security: GatewaySecurity,
-        waker: &Arc<Waker>,
-    ) -> std::io::Result<()> {
-        if let Some((cores, clients)) = security.cores.zip(security.clients) {
-            self.upstreams.secure(cores);
-            self.connections.secure(clients);
+            busy_poll: BusyPoll::new(common.awake_ns),
+            lookup: common.lookup.clone(),
         }
-        let start = |users| UserCheck::start(users, Arc::clone(waker));
-        self.user_check = security.users.map(start).transpose()?;
-        Ok(())
     }
 
     /// Runs the event loop until `stop` is set and the waker is called.
@@ -201,10 +194,11 @@ impl EventLoop {
 
     fn timeout(&self, now: Time) -> Option<Duration> {
         let may_read = self.coordinator.has_room() && !self.connections.ready.is_empty();
-        if may_read || self.acceptable {
+        let acceptor = self.acceptor.as_ref();
+        if may_read || acceptor.is_some_and(Acceptor::has_more) {
             return Some(Duration::ZERO);
         }
-        if self.accepts_later || self.upstreams.starved().next().is_some() {
+        if acceptor.is_some_and(Acceptor::must_retry) || self.upstreams.starved().next().is_some() {
             return Some(RETRY);
         }
         if self.connections.is_empty() && self.coordinator.next_due().is_none() {
@@ -221,7 +215,7 @@ impl EventLoop {
     fn woken(&mut self, event: &mio::event::Event, now: Time) {
         let token = event.token();
         if token == LISTENER {
-            self.acceptable = true;
+            self.acceptor.iter_mut().for_each(Acceptor::woken);
         } else if let Some(upstream) = self.upstreams.by_token(token) {
             self.read_upstream(upstream, now);
         } else if let Some(connection) = self.connections.by_token(token) {
@@ -261,6 +255,8 @@ impl EventLoop {
         }
         let connections = !self.connections.is_empty();
         self.coordinator.tick(connections, now, &mut self.effects);
+        self.coordinator
+            .follow_registrations(now, &mut self.effects);
         self.coordinator.follow_nodes(now, &mut self.effects);
         self.do_effects(now);
         if now.since(self.swept_at) >= limits::SWEEP_NS {
@@ -283,54 +279,21 @@ impl EventLoop {
         }
         for connection in std::mem::take(&mut self.connections.gone) {
             self.coordinator.gone(connection);
+            self.inlet.has_open(self.connections.open());
         }
         self.write_upstreams(now);
     }
 
+    /// Accepts new connections if this thread has the listener, and takes those that are its own.
     fn accept(&mut self, now: Time) {
-        while let Some((stream, from, user)) = self.user_check.as_mut().and_then(UserCheck::take) {
-            let registry = self.poll.registry();
+        if let Some(acceptor) = &mut self.acceptor {
+            acceptor.accept(self.counters.is_withheld());
+        }
+        while let Some((stream, from)) = self.inlet.take() {
             // A connection that the kernel refuses to poll is dropped.
-            drop((self.connections).admit(stream, (from, Some(user)), registry, now));
+            drop((self.connections).admit(stream, from, self.poll.registry(), now));
         }
-        // `acceptable` stays set until `accept` would block, because the poll is edge-triggered.
-        self.acceptable |= std::mem::take(&mut self.accepts_later);
-        if !self.acceptable {
-            return;
-        }
-        if self.counters.is_withheld() {
-            (self.acceptable, self.accepts_later) = (false, true);
-            return;
-        }
-        for _ in 0..ACCEPTS_PER_TURN {
-            if (self.user_check.as_ref()).is_some_and(|check| !check.has_room()) {
-                (self.acceptable, self.accepts_later) = (false, true);
-                return;
-            }
-            match self.listener.accept() {
-                Ok((stream, from)) => match &mut self.user_check {
-                    Some(check) if from.ip().to_canonical().is_loopback() => {
-                        check.submit(stream, from.ip());
-                    }
-                    check => {
-                        let user = check.is_some().then_some(Err(Stranger::Unknown));
-                        let registry = self.poll.registry();
-                        drop((self.connections).admit(stream, (from.ip(), user), registry, now));
-                    }
-                },
-                // The client closed the connection before it was accepted.
-                Err(error)
-                    if matches!(
-                        error.kind(),
-                        ErrorKind::Interrupted | ErrorKind::ConnectionAborted
-                    ) => {}
-                Err(error) => {
-                    self.acceptable = false;
-                    self.accepts_later = error.kind() != ErrorKind::WouldBlock;
-                    return;
-                }
-            }
-        }
+        self.inlet.has_open(self.connections.open());
     }
 
     /// Logs which clients the coordinator has refused.

@@ -531,9 +531,9 @@ impl Upstream {
             return;
         };
         let mut bytes: usize = self.behind.values().sum();
-        let mut count = 0;
+        let (mut count, most) = (0, limits::CHANNEL_BYTES_MAX / channel.lanes());
         for (Question { head, body, .. }, _) in &self.waiting {
-            let is_full = bytes > 0 && bytes + body.len() > limits::CHANNEL_BYTES_MAX;
+            let is_full = bytes > 0 && bytes + body.len() > most;
             if is_full || self.behind.len() >= limits::IN_FLIGHT_PER_UPSTREAM {
                 break;
             }

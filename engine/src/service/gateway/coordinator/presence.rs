@@ -6,7 +6,8 @@
 //! have been registered since its last write. A keep-alive is a request with the number 0, which
 //! refreshes the session and executes nothing.
 //!
-//! - Keep-alives are sent before the registration that makes them necessary.
+//! - Keep-alives are sent before the registration that makes them necessary. The gateway's other
+//!   threads are woken to send theirs, long before their sessions are the oldest.
 //! - The leader's gateway writes them. Another gateway writes them only for clients that use no
 //!   other gateway.
 //! - The cost is bounded: one small entry per client and group for every [`GIVEN_MAX`]
@@ -54,6 +55,8 @@ pub(super) struct Presence {
     newest: u32,
     /// The value of `newest` at the last check for keep-alives.
     looked_at: u32,
+    /// The number of registrations that `newest` has counted.
+    registrations: u64,
 }
 
 impl Presence {
@@ -116,9 +119,12 @@ impl Presence {
         self.of.remove(&client);
     }
 
-    /// Counts a registration that is about to be sent.
-    pub(super) fn registers(&mut self) {
-        self.newest = self.newest.saturating_add(1);
+    /// Learns the number of registrations that the gateway has sent or is about to send. Returns true
+    /// if it has risen.
+    pub(super) fn follow(&mut self, registrations: u64) -> bool {
+        let new = registrations - std::mem::replace(&mut self.registrations, registrations);
+        self.newest = self.newest.saturating_add(new as u32);
+        new > 0
     }
 
     /// Returns the keep-alives that are due for the clients that `is_ours` accepts.
@@ -166,8 +172,8 @@ mod tests {
         presence.seen(connection(2), 8, 6);
         presence.writes(7, 3);
         let (mut signs, mut longest) = (Vec::new(), 0);
-        for _ in 0..10 * GIVEN_MAX {
-            presence.registers();
+        for total in 1..=10 * GIVEN_MAX {
+            presence.follow(total.into());
             presence.writes(8, 0);
             longest = longest.max(presence.newest - presence.of[&7].wrote_at);
             signs.extend(presence.due(|_| true));
@@ -178,7 +184,7 @@ mod tests {
         assert!((8..=10).contains(&of_group(0)));
         assert_eq!(of_group(0), of_group(3));
         presence.gone(connection(1));
-        (0..2 * GIVEN_MAX).for_each(|_| presence.registers());
+        presence.follow((12 * GIVEN_MAX).into());
         assert!(presence.due(|client| client == 7).is_empty());
     }
 }

@@ -1,0 +1,58 @@
+//! The registrations of sessions, which are all that the threads of a gateway have to agree on.
+//!
+//! The sessions of all threads compete for one table in group 0. So the rate limit holds for all
+//! threads together, and each thread must learn when the others' registrations endanger its idle sessions.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use mio::Waker;
+use raft::ids::Time;
+
+use crate::service::gateway::origins::{Allowances, Origin};
+
+/// The threads are woken after every so many registrations.
+const WAKE_EVERY: u64 = 8;
+
+/// The registrations at one gateway.
+#[derive(Debug, Default)]
+pub(crate) struct Registrations {
+    allowances: Mutex<Allowances>,
+    total: AtomicU64,
+    threads: Vec<Arc<Waker>>,
+}
+
+impl Registrations {
+    /// Creates the state of a gateway whose threads have these wakers.
+    pub(super) fn of(threads: Vec<Arc<Waker>>) -> Self {
+        Self {
+            threads,
+            ..Self::default()
+        }
+    }
+
+    /// Returns whether the origin may register one more session, and charges it if so.
+    pub(super) fn allow(&self, origin: Origin, now: Time) -> bool {
+        let mut allowances = self
+            .allowances
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        allowances.take(origin, now)
+    }
+
+    /// Counts a registration that is about to be sent.
+    pub(super) fn count(&self) {
+        if self
+            .total
+            .fetch_add(1, Ordering::Release)
+            .is_multiple_of(WAKE_EVERY)
+        {
+            // An error means that the counter in the kernel is full: then the thread wakes in any case.
+            self.threads.iter().for_each(|thread| drop(thread.wake()));
+        }
+    }
+
+    pub(super) fn total(&self) -> u64 {
+        self.total.load(Ordering::Acquire)
+    }
+}
