@@ -3,10 +3,8 @@
 use crate::across::{Across, Atomicity};
 use crate::backup_age::BackupAge;
 use crate::clock::Clock;
-use crate::hlog::Interval;
 use crate::honesty::{judge_latency, warnings, with_repeats};
 use crate::host::{self, Disk};
-use crate::load::Loaded;
 use crate::options::Options;
 use crate::report::{
     Claim, Closure, Cpu, Durability, Env, Generator, Hiccup, Latency, ProcessCpu, Repeats,
@@ -14,13 +12,14 @@ use crate::report::{
 };
 use crate::schedule::exponential_probability;
 use crate::snapshot::{NodeSnapshot, grown};
-use crate::stages::{CLIENT_E2E, CLIENT_LAG, HICCUP, SERVER_E2E, Stages};
+use crate::stages::{SERVER_E2E, Stages};
+use crate::supervisor::Loaded;
 use crate::target::Target;
+use crate::text::duration;
 use crate::trend::Trend;
 use crate::verdict::Correctness;
 use ledger::status::CreateTransferStatus;
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// The raw measurements of one run.
 pub(crate) struct Measured {
@@ -32,6 +31,8 @@ pub(crate) struct Measured {
     pub(crate) target: Target,
     /// True if all connections used TLS.
     pub(crate) is_secured: bool,
+    /// True if the cluster ran before the benchmark, which thus does not know its settings.
+    pub(crate) is_existing: bool,
     pub(crate) run_id: u64,
     /// The age of the backup, if the replicas had a store.
     pub(crate) backup: Option<BackupAge>,
@@ -49,12 +50,12 @@ impl Measured {
 
     /// Returns the seconds between the snapshots at the start and at the end of the measured
     /// window.
-    fn between_s(&self) -> f64 {
+    pub(crate) fn between_s(&self) -> f64 {
         (self.loaded.closed.at - self.loaded.opened.at) as f64 / 1e9
     }
 
     /// Returns the number of transfers that were acknowledged between the two snapshots.
-    fn between(&self) -> u64 {
+    pub(crate) fn between(&self) -> u64 {
         self.loaded.closed.acknowledged - self.loaded.opened.acknowledged
     }
 
@@ -75,37 +76,40 @@ impl Measured {
             .sum()
     }
 
-    /// Returns the histograms for the HdrHistogram interval log.
-    pub(crate) fn intervals(&self) -> Vec<Interval> {
-        let (tally, timeline) = (&self.loaded.tally, &self.loaded.timeline);
-        let (open, length) = (
-            Duration::from_nanos(timeline.open),
-            Duration::from_nanos(timeline.close - timeline.open),
+    /// Returns a sentence for each core that stalled in the measured window, or `None` if no core
+    /// reports its turns.
+    fn stalls(&self) -> Option<Vec<String>> {
+        let (mut stalls, both) = (
+            None,
+            self.loaded
+                .opened
+                .nodes
+                .iter()
+                .zip(&self.loaded.closed.nodes),
         );
-        let second = Duration::from_secs(1);
-        let mut lines: Vec<Interval> = (0u32..)
-            .zip(&tally.intervals)
-            .map(|(index, histogram)| Interval {
-                stage: CLIENT_E2E.to_owned(),
-                start: open + index * second,
-                length: second.min(length.saturating_sub(index * second)),
-                histogram: histogram.clone(),
-            })
-            .collect();
-        let mut whole = |stage: &str, histogram: &hdrhistogram::Histogram<u64>| {
-            lines.push(Interval {
-                stage: stage.to_owned(),
-                start: open,
-                length,
-                histogram: histogram.clone(),
-            });
-        };
-        whole(CLIENT_LAG, &tally.lag);
-        whole(HICCUP, &self.loaded.hiccup);
-        for (name, histogram) in self.stages().ordered() {
-            whole(name, histogram);
+        for ((before, after), node) in both.zip(&self.target.nodes) {
+            for (core, turns) in before.long_turns.iter().zip(&after.long_turns).enumerate() {
+                let (before, Some(after)) = turns else {
+                    continue;
+                };
+                let earlier = |nanos| before.as_ref().and_then(|all| all.get(nanos)).unwrap_or(&0);
+                let new = after
+                    .iter()
+                    .map(|(nanos, count)| (*nanos, count.saturating_sub(*earlier(nanos))));
+                let new = Vec::from_iter(new.filter(|(_, count)| *count > 0));
+                stalls
+                    .get_or_insert_with(Vec::new)
+                    .extend(new.last().map(|(longest, _)| {
+                        let count: u64 = new.iter().map(|(_, count)| count).sum();
+                        format!(
+                            "node {}, core {core}: {count}, of up to {}",
+                            node.id,
+                            duration(*longest)
+                        )
+                    }));
+            }
         }
-        lines
+        stalls
     }
 }
 
@@ -120,7 +124,7 @@ pub(crate) fn assemble(options: &Options, measured: &Measured) -> Report {
         run: run(options, measured),
         claim: claim(options, measured),
         durability: durability(measured),
-        replication: replication(options, measured),
+        replication: replication(measured),
         prepared: None,
         latency: latency(options, measured, &stages),
         across: (options.across > 0).then(|| across(options, measured)),
@@ -129,7 +133,7 @@ pub(crate) fn assemble(options: &Options, measured: &Measured) -> Report {
             unaccounted_pct: stages.unaccounted_pct(),
         },
         cpu: cpu(measured),
-        stalls: None,
+        stalls: measured.stalls(),
         hiccup: Hiccup::of(&measured.loaded.hiccup),
         correctness: measured.correctness.clone(),
         env: env(options, measured),
@@ -234,7 +238,7 @@ fn durability(measured: &Measured) -> Durability {
     }
 }
 
-fn replication(options: &Options, measured: &Measured) -> Replication {
+fn replication(measured: &Measured) -> Replication {
     let target = &measured.target;
     let mut hosts: Vec<_> = target.nodes.iter().map(|node| node.base.ip()).collect();
     hosts.sort();
@@ -248,13 +252,14 @@ fn replication(options: &Options, measured: &Measured) -> Replication {
     let terms = |nodes: &[NodeSnapshot]| nodes.iter().map(|node| node.terms).max().unwrap_or(0);
     let elections =
         terms(&measured.loaded.closed.nodes).saturating_sub(terms(&measured.loaded.opened.nodes));
+    let replicas = target.nodes.len() as u32;
     Replication {
-        replicas: options.replicas,
-        quorum: options.replicas / 2 + 1,
+        replicas,
+        quorum: replicas / 2 + 1,
         groups: target.groups,
         cores: target.cores,
         hosts,
-        processes: options.replicas,
+        processes: replicas,
         same_host: hosts == 1,
         wan: if loopback { "none" } else { "real" },
         tls: measured.is_secured,
@@ -351,9 +356,10 @@ fn cpu(measured: &Measured) -> Cpu {
         .zip(&measured.target.nodes);
     for ((before, after), node) in nodes {
         let role = match after.leads {
-            0 => "follower",
-            all if all == measured.target.groups => "leader",
-            _ => "mixed",
+            None => "unknown",
+            Some(0) => "follower",
+            Some(all) if all == measured.target.groups => "leader",
+            Some(_) => "mixed",
         };
         processes.push(process(
             role,
@@ -395,6 +401,10 @@ fn env(options: &Options, measured: &Measured) -> Env {
         clocksource: host::clock_source(),
         loadavg_start: measured.loaded.opened.load_average,
         loadavg_end: measured.loaded.closed.load_average,
-        io: options.io.as_str(),
+        io: if measured.is_existing {
+            "unknown"
+        } else {
+            options.io.as_str()
+        },
     }
 }

@@ -7,7 +7,6 @@
 use crate::clock::{Clock, nanos};
 use crate::error::BenchError;
 use crate::progress::Phase;
-use crate::report::Report;
 use crate::store::Store;
 use crate::worker::spawn;
 use backup::name::{MOMENTS, time_of_moment};
@@ -47,23 +46,6 @@ impl fmt::Display for BackupAge {
             "{} moments in {}; age {:.1} s in the median, {:.1} s at most",
             self.moments, self.store, self.age_p50_s, self.age_max_s
         )
-    }
-}
-
-/// The report of a run whose replicas have a store.
-#[derive(Clone, Debug, Serialize)]
-#[non_exhaustive]
-pub struct BackedUpReport {
-    /// The report that a run without a store has too.
-    #[serde(flatten)]
-    pub report: Report,
-    /// The age of the backup in the measured window.
-    pub backup: BackupAge,
-}
-
-impl fmt::Display for BackedUpReport {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}\nBackup\n  {}", self.report.to_text(), self.backup)
     }
 }
 

@@ -193,11 +193,14 @@ fn measure(name: &str, options: &Options) {
     let workload = Workload::new(options, 1);
     let mut observers = Observers::new(&target);
     let plan = Plan {
-        options,
-        target: (&target).into(),
+        supervisor: crate::supervisor::Supervisor {
+            options,
+            target: (&target).into(),
+            disk: None,
+            clock,
+            not_before: 0,
+        },
         workload: &workload,
-        disk: None,
-        clock,
         leaders: &[0],
     };
     let process = || {

@@ -2,15 +2,20 @@
 //!
 //! - Each line holds one interval of one stage, and its tag is the name of the stage. The column of
 //!   maxima is in milliseconds.
-//! - The client's end-to-end latency has one interval per second. Every other histogram has a
-//!   single interval, which covers the measured window.
+//! - Every stage has one interval for each second of the measured window in which it occurred.
 
+use crate::clock::Clock;
+use crate::error::BenchError;
+use crate::seconds::Seconds;
+use crate::tally::{SECOND_NS, Timeline};
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::V2DeflateSerializer;
 use hdrhistogram::serialization::interval_log::{
     IntervalLogWriterBuilder, IntervalLogWriterError, Tag,
 };
-use std::io;
+use std::fs::File;
+use std::io::{self, BufWriter};
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 /// One line of the log.
@@ -31,6 +36,44 @@ pub fn write(
     out: &mut impl io::Write,
     started: SystemTime,
     intervals: &[Interval],
+) -> io::Result<()> {
+    write_each(out, started, intervals.iter().cloned())
+}
+
+/// Writes the seconds of a run's measured window to a file.
+pub(crate) fn save(
+    path: &Path,
+    clock: Clock,
+    timeline: Timeline,
+    seconds: &Seconds,
+) -> Result<(), BenchError> {
+    let interval = |(second, name, histogram): (usize, &str, _)| {
+        let start = timeline.open + second as u64 * SECOND_NS;
+        Interval {
+            stage: name.to_owned(),
+            start: Duration::from_nanos(start),
+            length: Duration::from_nanos(SECOND_NS.min(timeline.close - start)),
+            histogram,
+        }
+    };
+    let failed = |doing| BenchError::file(doing, path);
+    let mut out = BufWriter::new(File::create(path).map_err(failed("making"))?);
+    write_each(
+        &mut out,
+        clock.started(),
+        seconds.histograms().map(interval),
+    )
+    .map_err(failed("writing"))?;
+    out.into_inner()
+        .map_err(|error| failed("writing")(error.into_error()))?
+        .sync_all()
+        .map_err(failed("writing"))
+}
+
+fn write_each(
+    out: &mut impl io::Write,
+    started: SystemTime,
+    intervals: impl Iterator<Item = Interval>,
 ) -> io::Result<()> {
     let mut serializer = V2DeflateSerializer::new();
     let mut builder = IntervalLogWriterBuilder::new();
@@ -56,7 +99,6 @@ pub fn write(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock::Clock;
     use crate::stages::latencies;
     use hdrhistogram::serialization::Deserializer;
     use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};

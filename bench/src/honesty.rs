@@ -2,6 +2,7 @@
 //! headline.
 
 use crate::report::{Repeats, Report};
+use crate::stages::are_enough;
 use crate::text::{duration, short};
 use crate::warning::Warning;
 
@@ -76,6 +77,11 @@ pub(crate) fn judge_latency(report: &mut Report) {
             "some scheduled requests were never sent: the rate is more than the cluster can serve"
                 .to_owned(),
         )
+    } else if !are_enough(report.latency.client_e2e.count, 0.99) {
+        Some(format!(
+            "a p99 needs 500 requests, and there were {}; lower --batch, or lengthen --duration",
+            report.latency.client_e2e.count
+        ))
     } else {
         None
     };
@@ -105,7 +111,7 @@ pub(crate) fn warnings(report: &Report, in_memory: bool) -> Vec<Warning> {
         (Warning::NoDeviceFlush, silent),
         (
             Warning::HostLimited,
-            report.latency.client_e2e.count > 0 && report.hiccup.p999_ns > half,
+            are_enough(report.latency.client_e2e.count, 0.999) && report.hiccup.p999_ns > half,
         ),
         (
             Warning::GeneratorLate,

@@ -5,6 +5,7 @@
 
 use crate::error::BenchError;
 use rustix::fs::{major, minor};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
@@ -32,6 +33,25 @@ pub fn process_resident(pid: u32) -> Option<u64> {
     let statm = fs::read_to_string(format!("/proc/{pid}/statm")).ok()?;
     let pages: u64 = statm.split_ascii_whitespace().nth(1)?.parse().ok()?;
     Some(pages * rustix::param::page_size() as u64)
+}
+
+/// Returns the name and the CPU time in nanoseconds of each thread of a process, by the thread's id.
+pub(crate) fn threads(pid: u32) -> BTreeMap<u32, (String, u64)> {
+    let thread = |entry: fs::DirEntry| {
+        let read = |name| fs::read_to_string(entry.path().join(name)).ok();
+        // A kernel without the scheduler's statistics has only the coarser ticks.
+        let exact = read("schedstat").and_then(|text| text.split(' ').next()?.parse().ok());
+        let coarse = || parse_process_cpu(&read("stat")?, rustix::param::clock_ticks_per_second());
+        let used = exact.filter(|nanos| *nanos > 0).or_else(coarse)?;
+        Some((
+            entry.file_name().to_str()?.parse().ok()?,
+            (read("comm")?.trim_end().to_owned(), used),
+        ))
+    };
+    let entries = fs::read_dir(format!("/proc/{pid}/task"))
+        .into_iter()
+        .flatten();
+    entries.flatten().filter_map(thread).collect()
 }
 
 /// Returns whether a process has a thread with this name.

@@ -1,7 +1,9 @@
 //! Benchmarks and fault tests that run real node processes and observe them from outside.
 //!
 //! `run()` starts a cluster, loads it, verifies every transfer on every replica, and returns a
-//! report. The module `roll` replaces or upgrades nodes under load, `reads` measures payments
+//! report. The module `clients` sends loads as applications do, also to an existing cluster. `sweep`
+//! searches for the highest rate within a latency, and `analysis` merges, compares and draws reports.
+//! The module `roll` replaces or upgrades nodes under load, `reads` measures payments
 //! beside the worst reads, `exchanges` measures chains over two groups,
 //! `world` runs regions with realistic delays between them, `drill`
 //! restores clusters from their backup, and `faults` injects failures. All of them start their
@@ -11,6 +13,7 @@
 mod access;
 pub mod acks;
 pub mod across;
+pub mod analysis;
 mod assemble;
 pub mod backup_age;
 mod carrier;
@@ -19,10 +22,12 @@ mod ceiling;
 mod chain_proof;
 mod chains;
 pub mod choice;
+pub mod clients;
 pub mod clock;
 pub mod cluster;
 mod connection;
 mod control;
+pub mod details;
 pub mod drill;
 pub mod error;
 pub mod exchanges;
@@ -51,12 +56,15 @@ mod ruled;
 mod run;
 pub mod schedule;
 mod scrape;
+mod seconds;
 mod setup;
 pub mod sites;
 mod snapshot;
 pub mod stages;
 pub mod status;
 mod store;
+mod supervisor;
+pub mod sweep;
 mod tally;
 pub mod target;
 mod task;
@@ -76,4 +84,4 @@ pub use error::BenchError;
 pub use options::Options;
 pub use progress::Progress;
 pub use report::Report;
-pub use run::{Extras, run, run_against, run_secured, run_with, run_with_extras, run_with_store};
+pub use run::{Extras, run, run_against, run_in_detail, run_secured, run_with, run_with_extras};

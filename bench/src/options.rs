@@ -257,7 +257,13 @@ impl Options {
     }
 }
 
-fn in_range(
+/// Returns the batch size at which a rate makes about a thousand requests a second. Larger batches would
+/// give too few samples, and would stand for payments that wait to be sent.
+pub fn batch_for(rate: f64) -> u32 {
+    ((rate / 1_000.0) as u32).clamp(1, BATCH_MAX)
+}
+
+pub(crate) fn in_range(
     option: &'static str,
     given: u32,
     min: u32,

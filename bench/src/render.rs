@@ -1,7 +1,9 @@
 //! Renders the report as text for a terminal.
 
+use crate::details::Details;
 use crate::report::{Prepared, Report, StageSummary, Summary};
-use crate::stages::{CHAIN, SERVER_E2E};
+use crate::snapshot::STALL_NS;
+use crate::stages::{CHAIN, CLIENT_E2E, CLIENT_OUTSIDE, SERVER_E2E, are_enough};
 use crate::text::{bytes, duration, grouped, short};
 use std::fmt::{self, Display, Write};
 
@@ -9,19 +11,22 @@ impl Report {
     /// Returns the entire report as text.
     pub fn to_text(&self) -> String {
         let mut text = String::new();
-        self.write_text(&mut text).expect("writing to a string");
+        self.write_text(&mut text, &Details::default())
+            .expect("writing to a string");
         text
     }
 
-    fn write_text(&self, out: &mut String) -> fmt::Result {
+    pub(crate) fn write_text(&self, out: &mut String, details: &Details) -> fmt::Result {
         writeln!(out, "{}", self.headline)?;
         for warning in &self.warnings {
             writeln!(out, "  ! {}", warning.sentence())?;
         }
         self.write_claim(out)?;
-        self.write_latency(out)?;
+        self.write_latency(out, details)?;
         self.write_across(out)?;
         self.write_cpu(out)?;
+        details.write_threads(out)?;
+        self.write_stalls(out)?;
         self.write_durability(out)?;
         self.write_correctness(out)?;
         self.write_honesty(out)?;
@@ -81,19 +86,18 @@ impl Report {
         Ok(())
     }
 
-    fn write_latency(&self, out: &mut String) -> fmt::Result {
+    fn write_latency(&self, out: &mut String, details: &Details) -> fmt::Result {
         let latency = &self.latency;
         heading(out, "Latency per request, by stage")?;
         if let Some(why) = &latency.why_not {
             writeln!(out, "  client.e2e: {why}")?;
         }
-        writeln!(
-            out,
-            "  {:<18}{:>10}{:>10}{:>10}{:>10}{:>10}{:>8}",
-            "stage", "p50", "p90", "p99", "p99.9", "max", "share"
-        )?;
-        percentiles(out, "client.e2e", &latency.client_e2e, None)?;
-        percentiles(out, "client.outside", &latency.outside, None)?;
+        percentiles_heading(out)?;
+        percentiles(out, CLIENT_E2E, &latency.client_e2e, None)?;
+        percentiles(out, CLIENT_OUTSIDE, &latency.outside, None)?;
+        for (name, summary) in &details.reads {
+            percentiles(out, name, summary, None)?;
+        }
         if let Some(server) = &latency.server_e2e {
             percentiles(out, SERVER_E2E, server, Some(100.0))?;
         }
@@ -112,7 +116,29 @@ impl Report {
         for (name, stage) in latency.stages.iter().filter(others) {
             percentiles(out, name, &stage.summary, None)?;
         }
+        if !are_enough(latency.client_e2e.count, 0.999) {
+            writeln!(
+                out,
+                "  A dash stands for a percentile with fewer than five samples beyond it."
+            )?;
+        }
         Ok(())
+    }
+
+    fn write_stalls(&self, out: &mut String) -> fmt::Result {
+        let Some(stalls) = &self.stalls else {
+            return Ok(());
+        };
+        heading(
+            out,
+            &format!("Stalls: turns of {} or more", duration(STALL_NS)),
+        )?;
+        if stalls.is_empty() {
+            writeln!(out, "  none")?;
+        }
+        stalls
+            .iter()
+            .try_for_each(|stall| writeln!(out, "  {stall}"))
     }
 
     fn write_across(&self, out: &mut String) -> fmt::Result {
@@ -129,10 +155,15 @@ impl Report {
         row(out, "chains", counts)?;
         let (chains, plain) = (&across.latency, &self.latency.client_e2e);
         let ratios = [
-            ("p50", chains.p50_ns, plain.p50_ns, across.p50_ratio),
-            ("p99", chains.p99_ns, plain.p99_ns, across.p99_ratio),
+            ("p50", 0.5, chains.p50_ns, plain.p50_ns, across.p50_ratio),
+            ("p99", 0.99, chains.p99_ns, plain.p99_ns, across.p99_ratio),
         ];
-        for (name, chains, plain, ratio) in ratios {
+        let count = chains.count.min(plain.count);
+        for (name, quantile, chains, plain, ratio) in ratios {
+            if !are_enough(count, quantile) {
+                row(out, name, "too few samples")?;
+                continue;
+            }
             let times = known(ratio.map(|ratio| format!("{ratio:.1} times")));
             let (chains, plain) = (duration(chains), duration(plain));
             row(
@@ -218,20 +249,22 @@ impl Report {
             "verdict",
             if self.passed { "PASSED" } else { "FAILED" },
         )?;
-        let checked = format!(
-            "{} on each of {} replicas",
-            grouped(found.verified),
-            found.replicas_checked
-        );
+        let checked = match found.replicas_checked {
+            0 => format!("{} through the client", grouped(found.verified)),
+            replicas => format!("{} on each of {replicas} replicas", grouped(found.verified)),
+        };
         row(
             out,
             "acknowledged",
             format!("{checked}, looked up one by one"),
         )?;
         row(out, "lost", grouped(found.lost_acks))?;
-        row(out, "twice", grouped(found.duplicates))?;
         row(out, "altered", grouped(found.altered))?;
         row(out, "money conserved", yes(found.conservation))?;
+        if found.replicas_checked == 0 {
+            return Ok(());
+        }
+        row(out, "twice", grouped(found.duplicates))?;
         row(
             out,
             "state digests",
@@ -271,7 +304,14 @@ impl Report {
             replication.cores,
             plural(replication.cores, "core"),
         );
-        row(out, "replicas", replicas)?;
+        match replication.cores {
+            0 => row(
+                out,
+                "replicas",
+                format!("{} addresses", replication.replicas),
+            )?,
+            _ => row(out, "replicas", replicas)?,
+        }
         let arrival = if generator.open_loop {
             let late = known(generator.late_pct.map(|pct| format!("{pct:.2} % late")));
             let held = known(
@@ -353,7 +393,12 @@ impl Report {
             known(self.cpu.steal_pct.map(|pct| format!("{pct:.2} %"))),
         )?;
         let hiccup = &self.hiccup;
-        let [p99, p999, max] = [hiccup.p99_ns, hiccup.p999_ns, hiccup.max_ns].map(duration);
+        let wakings = (self.run.duration_s * 1e3) as u64;
+        let (p99, p999) = (
+            percentile(wakings, 0.99, hiccup.p99_ns),
+            percentile(wakings, 0.999, hiccup.p999_ns),
+        );
+        let max = duration(hiccup.max_ns);
         row(
             out,
             "host hiccups",
@@ -406,27 +451,49 @@ impl Report {
     }
 }
 
-fn heading(out: &mut String, title: &str) -> fmt::Result {
+pub(crate) fn heading(out: &mut String, title: &str) -> fmt::Result {
     writeln!(out, "\n{title}")
 }
 
-fn row(out: &mut String, name: &str, value: impl Display) -> fmt::Result {
+pub(crate) fn row(out: &mut String, name: &str, value: impl Display) -> fmt::Result {
     writeln!(out, "  {name:<18}{value}")
 }
 
-fn percentiles(out: &mut String, name: &str, summary: &Summary, share: Option<f64>) -> fmt::Result {
-    let Summary {
-        p50_ns,
-        p90_ns,
-        p99_ns,
-        p999_ns,
-        max_ns,
-        ..
-    } = *summary;
-    write!(out, "  {name:<18}")?;
-    for value in [p50_ns, p90_ns, p99_ns, p999_ns, max_ns] {
-        write!(out, "{:>10}", duration(value))?;
+/// Formats a percentile, or a dash if the samples are too few for it.
+fn percentile(count: u64, quantile: f64, nanos: u64) -> String {
+    match are_enough(count, quantile) {
+        true => duration(nanos),
+        false => "-".to_owned(),
     }
+}
+
+pub(crate) fn percentiles_heading(out: &mut String) -> fmt::Result {
+    writeln!(
+        out,
+        "  {:<18}{:>10}{:>10}{:>10}{:>10}{:>10}{:>8}",
+        "stage", "p50", "p90", "p99", "p99.9", "max", "share"
+    )
+}
+
+pub(crate) fn percentiles(
+    out: &mut String,
+    name: &str,
+    summary: &Summary,
+    share: Option<f64>,
+) -> fmt::Result {
+    if summary.count == 0 {
+        return Ok(());
+    }
+    write!(out, "  {name:<18}")?;
+    for (quantile, nanos) in [
+        (0.5, summary.p50_ns),
+        (0.9, summary.p90_ns),
+        (0.99, summary.p99_ns),
+        (0.999, summary.p999_ns),
+    ] {
+        write!(out, "{:>10}", percentile(summary.count, quantile, nanos))?;
+    }
+    write!(out, "{:>10}", duration(summary.max_ns))?;
     match share {
         Some(share) => writeln!(out, "{share:>7.1}%"),
         None => writeln!(out),

@@ -48,7 +48,8 @@ pub struct Report {
     pub closure: Closure,
     /// The CPU usage.
     pub cpu: Cpu,
-    /// Reserved for turns of the servers' event loops that took too long. It is always null.
+    /// A line for each core whose event loop had turns of 10 ms or more in the measured window, with their
+    /// number and the longest. It is null if the servers report no turns.
     pub stalls: Option<Vec<String>>,
     /// The machine's scheduling jitter: how late it woke a thread that sleeps until each
     /// millisecond.
@@ -143,9 +144,9 @@ pub struct Replication {
     pub replicas: u32,
     /// The number of replicas on which a transfer must be durable before it is acknowledged.
     pub quorum: u32,
-    /// The number of Raft groups.
+    /// The number of Raft groups. It is 0 if the servers do not tell.
     pub groups: u32,
-    /// The number of cores per replica.
+    /// The number of cores per replica. It is 0 if the servers do not tell.
     pub cores: u32,
     /// The number of machines on which the replicas run.
     pub hosts: u32,
@@ -165,7 +166,7 @@ pub struct Replication {
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Latency {
     /// True if the clients' percentiles are valid latencies, which needs an open loop that kept its
-    /// schedule.
+    /// schedule, and at least 500 requests. Any percentile needs five samples beyond it.
     pub valid: bool,
     /// The reason why `valid` is false.
     pub why_not: Option<String>,
@@ -267,8 +268,8 @@ pub struct Cpu {
 /// The CPU usage of one process in the measured window.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct ProcessCpu {
-    /// The role of the process: `client`, `leader`, `follower`, or `mixed` if it leads only some
-    /// groups.
+    /// The role of the process: `client`, `leader`, `follower`, `mixed` if it leads only some
+    /// groups, or `unknown`.
     pub role: &'static str,
     /// The id of the node. It is null for the client.
     pub node: Option<u32>,
@@ -319,7 +320,7 @@ pub struct Env {
     pub loadavg_start: Option<f64>,
     /// The load average at the end of the measured window.
     pub loadavg_end: Option<f64>,
-    /// The I/O driver of the servers, `glommio` or `threads`.
+    /// The I/O driver of the servers: `glommio`, `threads`, or `unknown` with `--addresses`.
     pub io: &'static str,
 }
 

@@ -1,15 +1,17 @@
 //! Runs the main benchmark from start to end: it starts a cluster, loads it, verifies it, and
 //! removes it.
 
-use crate::access::{Access, Certify};
+use crate::access::Certify;
 use crate::assemble::{Measured, assemble};
-use crate::backup_age::{BackedUpReport, BackupAge, Watcher};
+use crate::backup_age::Watcher;
+use crate::clients::{self, ClientLoad};
 use crate::clock::Clock;
 use crate::cluster::Cluster;
+use crate::details::{DetailedReport, Details};
 use crate::error::BenchError;
 use crate::hlog;
 use crate::honesty::with_repeats;
-use crate::host::{self, Disk};
+use crate::host;
 use crate::launcher::unique_cluster;
 use crate::load::Plan;
 use crate::options::Options;
@@ -19,13 +21,11 @@ use crate::report::{Prepared, Report};
 use crate::scrape::Scraper;
 use crate::setup::{Observers, Watch, await_memory, create_accounts, wait_for_leaders};
 use crate::store::Store;
+use crate::supervisor::Supervisor;
 use crate::target::Target;
 use crate::workload::Workload;
 use cold::location::Location;
 use ledger::limits::ROWS_MAX;
-use std::fs::File;
-use std::io::BufWriter;
-use std::path::Path;
 use std::time::Duration;
 
 /// The transfers per second for which the replicas' limit is sized if no rate is given.
@@ -51,6 +51,12 @@ pub struct Extras<'a> {
     /// True to judge every transfer by 64 rules, of which one keeps a total for each account. It cannot
     /// be combined with `certify`.
     pub rules: bool,
+    /// Lets the replicas back up, and measures the age of the backup. Each run uses a new part of this
+    /// store, or else a temporary folder.
+    pub backup: Option<Option<&'a Location>>,
+    /// Sends the load as applications do, instead of straight to the groups' leaders. It cannot be
+    /// combined with `certify`, `scrape` or `rules`.
+    pub clients: Option<&'a ClientLoad>,
 }
 
 impl std::fmt::Debug for Extras<'_> {
@@ -59,6 +65,7 @@ impl std::fmt::Debug for Extras<'_> {
             .field("scrape", &self.scrape)
             .field("random_ids", &self.random_ids)
             .field("rules", &self.rules)
+            .field("clients", &self.clients)
             .finish_non_exhaustive()
     }
 }
@@ -112,42 +119,31 @@ pub fn run_with_extras(
     extras: Extras,
     progress: &mut dyn Progress,
 ) -> Result<Report, BenchError> {
-    Ok(all(options, extras, None, progress)?.0)
+    Ok(run_in_detail(options, extras, progress)?.report)
 }
 
-/// Runs the benchmark on replicas that back up to a store, and measures the age of that backup.
-/// Each run uses a new part of the store at `place`, or else a temporary folder.
+/// Runs the benchmark as `run_with_extras` does, and returns the report with its details.
 ///
 /// # Errors
 /// Fails as `run_with` does, or if the backup does not catch up after the load.
-pub fn run_with_store(
+pub fn run_in_detail(
     options: &Options,
     extras: Extras,
-    place: Option<&Location>,
     progress: &mut dyn Progress,
-) -> Result<BackedUpReport, BenchError> {
-    let new_store = |cluster| Store::new(place, options.data_dir.as_deref(), cluster);
-    let (report, backup) = all(options, extras, Some(&new_store), progress)?;
-    let backup = backup.expect("every run had a store");
-    Ok(BackedUpReport { report, backup })
-}
-
-/// A function that makes the store of the cluster with this id.
-type NewStore<'a> = &'a dyn Fn(u64) -> Result<Store, BenchError>;
-
-/// Makes all runs that the options ask for.
-fn all(
-    options: &Options,
-    extras: Extras,
-    new_store: Option<NewStore>,
-    progress: &mut dyn Progress,
-) -> Result<(Report, Option<BackupAge>), BenchError> {
+) -> Result<DetailedReport, BenchError> {
     options.check()?;
+    let options = &extras
+        .clients
+        .map_or_else(|| Ok(options.clone()), |load| load.fit(options))?;
+    if let Some(load) = extras.clients.filter(|load| load.existing.is_some()) {
+        let one = |progress: &mut dyn Progress| clients::measure_existing(load, options, progress);
+        return repeat(options, extras, progress, one);
+    }
     let prepared = with_limits(options);
-    let one = |progress: &mut dyn Progress| whole(&prepared, extras, new_store, progress);
-    let (mut report, backup) = repeat(options, progress, one)?;
+    let one = |progress: &mut dyn Progress| whole(&prepared, extras, progress);
+    let mut all = repeat(options, extras, progress, one)?;
     let mut without = None;
-    if options.unprepared_too && report.passed() {
+    if options.unprepared_too && all.report.passed() {
         let cold = Options {
             reserve: Some(0),
             preallocate: Some(0),
@@ -155,27 +151,26 @@ fn all(
             repeats: 1,
             ..prepared.clone()
         };
-        let one = |progress: &mut dyn Progress| whole(&cold, extras, new_store, progress);
-        let (other, backup) = repeat(&cold, progress, one)?;
-        if !other.passed() {
+        let one = |progress: &mut dyn Progress| whole(&cold, extras, progress);
+        let other = repeat(&cold, extras, progress, one)?;
+        if !other.report.passed() {
             // A failed verification must be reported, even if it comes from this additional run.
-            return Ok((other, backup));
+            return Ok(other);
         }
-        without = Some(other.claim.tx_per_s);
+        without = Some(other.report.claim.tx_per_s);
     }
-    report.prepared = Some(Prepared {
+    all.report.prepared = Some(Prepared {
         reserve_transfers: prepared.reserve.unwrap_or(0),
         preallocate_bytes: prepared.preallocate.unwrap_or(0),
         tx_per_s_without: without,
     });
-    Ok((report, backup))
+    Ok(all)
 }
 
 /// Makes one run on a new cluster.
 fn whole(
     options: &Options,
     extras: Extras,
-    new_store: Option<NewStore>,
     progress: &mut dyn Progress,
 ) -> Result<Measured, BenchError> {
     progress.begin(Phase::Format, 0);
@@ -185,8 +180,17 @@ fn whole(
         .scrape
         .map(|every| Scraper::start(options.replicas, every))
         .transpose()?;
-    let flags = scraper.as_ref().map_or(&[][..], |scraper| &scraper.flags);
-    let store = new_store.map(|new_store| new_store(id)).transpose()?;
+    let gateways = extras
+        .clients
+        .map(|load| load.gateways(options))
+        .transpose()?
+        .unwrap_or_default();
+    let gateway_flags = Vec::from_iter(gateways.iter().map(|one| format!("--tigerbeetle={one}")));
+    let flags = scraper
+        .as_ref()
+        .map_or(&gateway_flags, |scraper| &scraper.flags);
+    let new_store = |place| Store::new(place, options.data_dir.as_deref(), id);
+    let store = extras.backup.map(new_store).transpose()?;
     let watcher = store.as_ref().map(|store| Watcher::start(store, clock));
     let watcher = watcher.transpose()?;
     let mut started = options.clone();
@@ -198,15 +202,17 @@ fn whole(
     let disk = cluster.disk().clone();
     let (access, nodes) = cluster.split();
     let mut watch = |during| nodes.check(during);
-    let measured = measure(
+    let supervisor = Supervisor {
         options,
-        extras,
-        access,
-        Some(&disk),
+        target: access,
+        disk: Some(&disk),
         clock,
-        progress,
-        &mut watch,
-    );
+        not_before: 0,
+    };
+    let measured = match extras.clients {
+        Some(load) => clients::measure_own(load, supervisor, &gateways, progress, &mut watch),
+        None => measure(supervisor, extras, progress, &mut watch),
+    };
     let measured = measured.and_then(|mut measured| {
         if let Some(watcher) = watcher {
             // A backup that never stores the load would cost nothing, and flatter the rate.
@@ -255,28 +261,31 @@ pub fn run_against(
     };
     options.check()?;
     let one = |progress: &mut dyn Progress| {
-        measure(
-            &options,
-            Extras::default(),
-            target.into(),
-            None,
-            Clock::start(),
-            progress,
-            &mut |_| Ok(()),
-        )
+        let supervisor = Supervisor {
+            options: &options,
+            target: target.into(),
+            disk: None,
+            clock: Clock::start(),
+            not_before: 0,
+        };
+        measure(supervisor, Extras::default(), progress, &mut |_| Ok(()))
     };
-    Ok(repeat(&options, progress, one)?.0)
+    Ok(repeat(&options, Extras::default(), progress, one)?.report)
 }
 
 fn measure(
-    options: &Options,
+    supervisor: Supervisor,
     extras: Extras,
-    target: Access,
-    disk: Option<&Disk>,
-    clock: Clock,
     progress: &mut dyn Progress,
     watch: Watch,
 ) -> Result<Measured, BenchError> {
+    let Supervisor {
+        options,
+        target,
+        disk,
+        clock,
+        ..
+    } = supervisor;
     let workload =
         Workload::new(options, clock.started_unix_ms()).with_random_ids(extras.random_ids);
     let mut observers = Observers::new(target);
@@ -296,11 +305,8 @@ fn measure(
     }
     await_memory(&target, progress, watch)?;
     let plan = Plan {
-        options,
-        target,
+        supervisor,
         workload: &workload,
-        disk,
-        clock,
         leaders: &leaders,
     };
     let loaded = plan.run(&mut observers, progress, watch)?;
@@ -321,6 +327,7 @@ fn measure(
         disk,
         target: target.target.clone(),
         is_secured: target.keys.is_some(),
+        is_existing: false,
         run_id: workload.run(),
         backup: None,
     })
@@ -330,38 +337,48 @@ fn measure(
 /// or else of the one with the median rate.
 fn repeat(
     options: &Options,
+    extras: Extras,
     progress: &mut dyn Progress,
     mut one: impl FnMut(&mut dyn Progress) -> Result<Measured, BenchError>,
-) -> Result<(Report, Option<BackupAge>), BenchError> {
+) -> Result<DetailedReport, BenchError> {
+    let way = extras
+        .clients
+        .map_or(("plain", "direct"), ClientLoad::names);
     let mut runs = Vec::new();
     for _ in 0..options.repeats {
-        let measured = one(progress);
-        if measured.is_err() {
-            progress.finish();
-        }
-        let measured = measured?;
-        let intervals = if options.hlog.is_some() {
-            measured.intervals()
-        } else {
-            Vec::new()
-        };
+        let measured = one(progress).inspect_err(|_| progress.finish())?;
         let report = assemble(options, &measured);
-        runs.push((report, intervals, measured.clock, measured.backup));
+        let details = Details::of(&measured, &report, way);
+        let log = (
+            measured.clock,
+            measured.loaded.timeline,
+            measured.loaded.seconds,
+        );
+        runs.push((
+            DetailedReport {
+                report,
+                details,
+                backup: measured.backup,
+            },
+            log,
+        ));
     }
     progress.finish();
-    let rates: Vec<f64> = runs
-        .iter()
-        .map(|(report, ..)| report.claim.tx_per_s)
-        .collect();
-    let wrong = runs.iter().position(|(report, ..)| !report.passed());
+    let figures = Vec::from_iter(runs.iter().map(|(run, _)| run.details.runs[0]));
+    let rates = Vec::from_iter(figures.iter().map(|run| run.tx_per_s));
+    let wrong = runs.iter().position(|(run, _)| !run.report.passed());
     let chosen = wrong.unwrap_or_else(|| median_position(&rates));
-    let (report, intervals, clock, backup) = runs.swap_remove(chosen);
-    let mut report = with_repeats(report, rates);
-    if let Some(path) = &options.hlog {
-        write_hlog(path, clock, &intervals)?;
-        report.files.push(path.display().to_string());
+    let (mut run, (clock, timeline, seconds)) = runs.swap_remove(chosen);
+    (run.report, run.details.runs) = (with_repeats(run.report, rates), figures);
+    if extras.clients.is_some() {
+        let conditions = format!("({} workload, {} clients, ", way.0, way.1);
+        run.report.headline = run.report.headline.replacen('(', &conditions, 1);
     }
-    Ok((report, backup))
+    if let Some(path) = &options.hlog {
+        hlog::save(path, clock, timeline, &seconds)?;
+        run.report.files.push(path.display().to_string());
+    }
+    Ok(run)
 }
 
 /// Returns the index of the median rate. Of two middle values it chooses the lower one.
@@ -410,15 +427,4 @@ pub(crate) fn with_limits(options: &Options) -> Options {
             .or(Some(log.min(LOG_BYTES_MAX) / u64::from(options.cores))),
         ..options.clone()
     }
-}
-
-fn write_hlog(path: &Path, clock: Clock, intervals: &[hlog::Interval]) -> Result<(), BenchError> {
-    let failed = |doing| BenchError::file(doing, path);
-    let file = File::create(path).map_err(failed("making"))?;
-    let mut out = BufWriter::new(file);
-    hlog::write(&mut out, clock.started(), intervals).map_err(failed("writing"))?;
-    out.into_inner()
-        .map_err(|error| failed("writing")(error.into_error()))?
-        .sync_all()
-        .map_err(failed("writing"))
 }

@@ -27,10 +27,21 @@ const MISSING_MAX: usize = 8;
 /// A callback that checks the processes of a run in the given phase. An error ends the run.
 pub(crate) type Watch<'a> = &'a mut dyn FnMut(Phase) -> Result<(), BenchError>;
 
+/// Whether a run reads the servers' counters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sight {
+    /// A server that does not answer ends the run.
+    Needed,
+    /// The run goes on without the counters once a server has not answered.
+    Optional,
+    None,
+}
+
 /// A cache of control connections, with at most one to each core of each node.
 pub(crate) struct Observers<'a> {
     target: Access<'a>,
     connections: Vec<Option<Control>>,
+    pub(crate) sight: Sight,
 }
 
 impl<'a> Observers<'a> {
@@ -41,6 +52,7 @@ impl<'a> Observers<'a> {
         Self {
             target,
             connections: (0..count).map(|_| None).collect(),
+            sight: Sight::Needed,
         }
     }
 

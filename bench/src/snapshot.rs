@@ -3,10 +3,15 @@
 use crate::control::Control;
 use crate::error::BenchError;
 use crate::host::{self, Disk, ProcessorTicks};
-use crate::setup::Observers;
-use crate::stages::Stages;
+use crate::setup::{Observers, Sight};
+use crate::stages::{Stages, TURN};
 use crate::status::Status;
-use crate::target::Target;
+use crate::target::{Node, Target};
+use hdrhistogram::Histogram;
+use std::collections::BTreeMap;
+
+/// A turn of a core's event loop counts as a stall if it takes this many nanoseconds or more.
+pub(crate) const STALL_NS: u64 = 10_000_000;
 
 /// The names under which a server may count the durable writes that it has started.
 const FSYNCS_ISSUED: [&str; 2] = ["fsyncs_issued", "writes_issued"];
@@ -38,13 +43,17 @@ pub(crate) struct Snapshot {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeSnapshot {
     pub(crate) cpu_ns: Option<u64>,
+    /// The name and the CPU time of each thread, by its id.
+    pub(crate) threads: BTreeMap<u32, (String, u64)>,
+    /// For each core, the number of stalls of each length, if the core measures its turns.
+    pub(crate) long_turns: Vec<Option<BTreeMap<u64, u64>>>,
     pub(crate) resident: Option<u64>,
     pub(crate) fsyncs_issued: Option<u64>,
     pub(crate) fsyncs: Option<u64>,
     pub(crate) bytes: Option<u64>,
     pub(crate) durability: Option<String>,
     /// The number of groups that the node leads.
-    pub(crate) leads: u32,
+    pub(crate) leads: Option<u32>,
     /// The sum of the Raft terms of the node's groups, which increases with each election.
     pub(crate) terms: u64,
 }
@@ -58,48 +67,69 @@ impl Snapshot {
         at: u64,
         acknowledged: u64,
     ) -> Result<Self, BenchError> {
-        let cpu = |pid: Option<u32>| pid.and_then(host::process_cpu_ns);
-        let client_cpu_ns = cpu(Some(std::process::id()));
-        let cpu_by_node: Vec<Option<u64>> = target.nodes.iter().map(|node| cpu(node.pid)).collect();
+        let of_host = |node: &Node| NodeSnapshot {
+            cpu_ns: node.pid.and_then(host::process_cpu_ns),
+            threads: node.pid.map(host::threads).unwrap_or_default(),
+            resident: node.pid.and_then(host::process_resident),
+            ..NodeSnapshot::default()
+        };
         let mut snapshot = Self {
             at,
             acknowledged,
-            client_cpu_ns,
-            nodes: Vec::with_capacity(target.nodes.len()),
+            client_cpu_ns: host::process_cpu_ns(std::process::id()),
+            nodes: target.nodes.iter().map(of_host).collect(),
             stages: Stages::default(),
             ticks: host::processor_ticks(),
             flushes: disk.and_then(Disk::flushes),
             load_average: host::load_average(),
         };
-        for (position, node) in target.nodes.iter().enumerate() {
-            let statuses = observers.statuses(position)?;
-            for core in 0..target.cores {
-                snapshot
-                    .stages
-                    .merge(&observers.ask(position, core, Control::stages)?);
-            }
-            let mut taken = NodeSnapshot::of(&statuses);
-            taken.cpu_ns = cpu_by_node[position];
-            taken.resident = node.pid.and_then(host::process_resident);
-            snapshot.nodes.push(taken);
+        if observers.sight == Sight::None {
+            return Ok(snapshot);
         }
-        Ok(snapshot)
+        let without_servers = snapshot.clone();
+        match snapshot.ask_servers(target, observers) {
+            Err(_) if observers.sight == Sight::Optional => {
+                observers.sight = Sight::None;
+                Ok(without_servers)
+            }
+            asked => asked.map(|()| snapshot),
+        }
+    }
+
+    fn ask_servers(
+        &mut self,
+        target: &Target,
+        observers: &mut Observers,
+    ) -> Result<(), BenchError> {
+        for (position, node) in self.nodes.iter_mut().enumerate() {
+            node.note(&observers.statuses(position)?);
+            for core in 0..target.cores {
+                let stages = observers.ask(position, core, Control::stages)?;
+                node.long_turns.push(stages.get(TURN).map(long_turns));
+                self.stages.merge(&stages);
+            }
+        }
+        Ok(())
     }
 }
 
+/// Returns the number of turns of each length from [`STALL_NS`] on.
+fn long_turns(turns: &Histogram<u64>) -> BTreeMap<u64, u64> {
+    let buckets = turns
+        .iter_recorded()
+        .map(|bucket| (bucket.value_iterated_to(), bucket.count_at_value()));
+    buckets.filter(|(nanos, _)| *nanos >= STALL_NS).collect()
+}
+
 impl NodeSnapshot {
-    fn of(statuses: &[Status]) -> Self {
+    fn note(&mut self, statuses: &[Status]) {
         let sum = |names: &[&str]| statuses.iter().map(|status| status.counter(names)).sum();
         let groups = || statuses.iter().flat_map(|status| status.groups.values());
-        Self {
-            fsyncs_issued: sum(&FSYNCS_ISSUED),
-            fsyncs: sum(&FSYNCS),
-            bytes: sum(&BYTES),
-            durability: statuses.iter().find_map(|status| status.durability.clone()),
-            leads: groups().map(|group| u32::from(group.leads)).sum(),
-            terms: groups().map(|group| group.term).sum(),
-            ..Self::default()
-        }
+        (self.fsyncs_issued, self.fsyncs, self.bytes) =
+            (sum(&FSYNCS_ISSUED), sum(&FSYNCS), sum(&BYTES));
+        self.durability = statuses.iter().find_map(|status| status.durability.clone());
+        self.leads = Some(groups().map(|group| u32::from(group.leads)).sum());
+        self.terms = groups().map(|group| group.term).sum();
     }
 }
 

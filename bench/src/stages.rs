@@ -32,6 +32,12 @@ pub const SERVER_E2E: &str = "server.e2e";
 pub const CLIENT_E2E: &str = "client.e2e";
 /// The name of the time from when the client could have sent a request to when it did.
 pub const CLIENT_LAG: &str = "client.lag";
+/// The name of the part of a request's round trip that was spent outside the server.
+pub const CLIENT_OUTSIDE: &str = "client.outside";
+/// The name of the time from the scheduled start of a cross-group chain to its end.
+pub const CLIENT_CHAIN: &str = "client.chain";
+/// The name of the duration of a turn of a core's event loop.
+pub const TURN: &str = "turn";
 /// The name of the delay of a timer that should fire every millisecond.
 pub const HICCUP: &str = "hiccup";
 
@@ -43,6 +49,11 @@ const LATENCY_MAX_NS: u64 = 3_600_000_000_000;
 /// Returns an empty histogram for latencies of up to an hour, with three significant digits.
 pub fn latencies() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LATENCY_MAX_NS, 3).expect("the bounds are valid")
+}
+
+/// Returns whether `count` samples are enough for a quantile such as 0.99, which needs five beyond it.
+pub fn are_enough(count: u64, quantile: f64) -> bool {
+    count as f64 >= (5.0 / (1.0 - quantile)).round()
 }
 
 /// Latency histograms by name.

@@ -3,7 +3,8 @@
 //! - Each thread has its own tally, so recording needs no synchronisation. The tallies are merged
 //!   once, after the load.
 
-use crate::stages::latencies;
+use crate::seconds::Seconds;
+use crate::stages::{CLIENT_CHAIN, CLIENT_E2E, CLIENT_LAG, CLIENT_OUTSIDE, latencies};
 use hdrhistogram::Histogram;
 use ledger::status::CreateTransferStatus::{self, PendingsFull, TransfersFull};
 use net::request::Status;
@@ -11,7 +12,7 @@ use std::collections::BTreeMap;
 
 /// The largest number of gaps between requests that are kept for testing the arrival process.
 const GAPS_MAX: usize = 20_000;
-const SECOND_NS: u64 = 1_000_000_000;
+pub(crate) const SECOND_NS: u64 = 1_000_000_000;
 /// A request counts as late if the generator itself delays it by more than this many nanoseconds.
 const LATE_NS: u64 = 1_000_000;
 
@@ -69,9 +70,10 @@ pub(crate) struct Tally {
     pub(crate) chains_refused: u64,
     /// The time from when a request could be sent to when it was sent.
     pub(crate) lag: Histogram<u64>,
-    /// The values of `e2e` by the second of the scheduled start. It is empty unless an interval log
-    /// was requested.
-    pub(crate) intervals: Vec<Histogram<u64>>,
+    /// The times that reads took, by the name of their kind.
+    pub(crate) reads: BTreeMap<&'static str, Histogram<u64>>,
+    /// All these times by the second of the scheduled start, if an interval log was requested.
+    pub(crate) intervals: Option<Seconds>,
     /// The number of transfers that were acknowledged in each second of the measured window.
     pub(crate) by_second: Vec<u64>,
     /// The number of transfers that were acknowledged in the measured window.
@@ -104,7 +106,7 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    /// Returns an empty tally. If `intervals` is true, it also keeps a histogram for each second.
+    /// Returns an empty tally. If `intervals` is true, it also keeps its latencies by the second.
     pub(crate) fn new(timeline: Timeline, intervals: bool) -> Self {
         let seconds = timeline.seconds();
         Self {
@@ -115,11 +117,8 @@ impl Tally {
             chains_accepted: 0,
             chains_refused: 0,
             lag: latencies(),
-            intervals: if intervals {
-                vec![latencies(); seconds]
-            } else {
-                Vec::new()
-            },
+            reads: BTreeMap::new(),
+            intervals: intervals.then(Seconds::default),
             by_second: vec![0; seconds],
             accepted: 0,
             requests: 0,
@@ -150,6 +149,7 @@ impl Tally {
         }
         let lag = at.saturating_sub(departure.ready);
         self.lag.saturating_record(lag.max(1));
+        self.note(CLIENT_LAG, departure.intended, lag);
         self.departed += 1;
         self.late += u64::from(lag > LATE_NS);
         self.held += u64::from(departure.ready > departure.intended);
@@ -161,20 +161,40 @@ impl Tally {
         self.last_departure = Some(at);
     }
 
+    fn note(&mut self, name: &str, intended: u64, nanos: u64) {
+        if let Some(intervals) = &mut self.intervals {
+            intervals.record(self.timeline.second_of(intended), name, nanos.max(1), 1);
+        }
+    }
+
     /// Records the final reply to a request that was sent at `left`, was answered at `at`, and
     /// spent `server_ns` in the server.
     pub(crate) fn answered(&mut self, departure: Departure, left: u64, at: u64, server_ns: u64) {
         if self.timeline.measures(departure.intended) {
-            let e2e = at.saturating_sub(departure.intended).max(1);
-            self.e2e.saturating_record(e2e);
             let outside = at.saturating_sub(left).saturating_sub(server_ns);
             self.outside.saturating_record(outside.max(1));
-            if !self.intervals.is_empty() {
-                let second = self.timeline.second_of(departure.intended);
-                self.intervals[second].saturating_record(e2e);
-            }
+            self.note(CLIENT_OUTSIDE, departure.intended, outside);
+        }
+        self.completed(departure, at);
+    }
+
+    /// Records the final reply to a request whose time in the server is unknown.
+    pub(crate) fn completed(&mut self, departure: Departure, at: u64) {
+        if self.timeline.measures(departure.intended) {
+            let e2e = at.saturating_sub(departure.intended).max(1);
+            self.e2e.saturating_record(e2e);
+            self.note(CLIENT_E2E, departure.intended, e2e);
         }
         self.requests += u64::from(self.timeline.measures(at));
+    }
+
+    /// Records a read of the kind with this name.
+    pub(crate) fn has_read(&mut self, name: &'static str, left: u64, at: u64) {
+        if self.timeline.measures(left) {
+            let times = self.reads.entry(name).or_insert_with(latencies);
+            times.saturating_record((at - left).max(1));
+            self.note(name, left, at - left);
+        }
     }
 
     /// Records the end of a cross-group chain.
@@ -182,6 +202,7 @@ impl Tally {
         if self.timeline.measures(departure.intended) {
             let e2e = at.saturating_sub(departure.intended).max(1);
             self.chains.saturating_record(e2e);
+            self.note(CLIENT_CHAIN, departure.intended, e2e);
         }
         if self.timeline.measures(at) {
             self.requests += 1;
@@ -228,8 +249,15 @@ impl Tally {
         self.chains.add(&other.chains).expect(SAME);
         self.chains_accepted += other.chains_accepted;
         self.chains_refused += other.chains_refused;
-        for (mine, theirs) in self.intervals.iter_mut().zip(&other.intervals) {
-            mine.add(theirs).expect(SAME);
+        if let Some((mine, theirs)) = self.intervals.as_mut().zip(other.intervals) {
+            mine.merge(&theirs);
+        }
+        for (name, theirs) in other.reads {
+            self.reads
+                .entry(name)
+                .or_insert_with(latencies)
+                .add(theirs)
+                .expect(SAME);
         }
         for (mine, theirs) in self.by_second.iter_mut().zip(&other.by_second) {
             *mine += theirs;
@@ -292,13 +320,13 @@ mod tests {
             "by the instant of the reply"
         );
         assert_eq!(tally.by_second, [20, 0]);
+        let seconds = tally.intervals.expect("they were requested");
+        let e2e = seconds
+            .histograms()
+            .filter(|(_, name, _)| *name == CLIENT_E2E);
         assert_eq!(
-            tally
-                .intervals
-                .iter()
-                .map(Histogram::len)
-                .collect::<Vec<_>>(),
-            [1, 1]
+            Vec::from_iter(e2e.map(|(second, _, all)| (second, all.len()))),
+            [(0, 1), (1, 1)]
         );
     }
 

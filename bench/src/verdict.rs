@@ -31,7 +31,8 @@ pub struct Correctness {
     pub in_doubt: u64,
     /// The number of unanswered transfers that were committed, according to the first replica.
     pub in_doubt_applied: u64,
-    /// The number of replicas that were verified.
+    /// The number of replicas that were verified one by one. It is 0 if the verification asked the cluster
+    /// as a client does, and then compares no digests and counts no duplicates.
     pub replicas_checked: u32,
     /// The duration of the verification, in milliseconds.
     pub took_ms: u64,

@@ -6,8 +6,9 @@
 use std::collections::VecDeque;
 use std::fmt::Write as _;
 
-const SOURCES: [&str; 5] = [
+const SOURCES: [&str; 6] = [
     include_str!("../src/across.rs"),
+    include_str!("../src/details.rs"),
     include_str!("../src/report.rs"),
     include_str!("../src/trend.rs"),
     include_str!("../src/verdict.rs"),
@@ -21,7 +22,8 @@ const OPENING: &str = "\
 
 This page lists the fields that `quorate bench --output json` prints. A type `T?` may be null, `[T]` is a list, and `{T}` is an
 object whose keys are names. Any other type is a section below. `schema_version` increases when a field is removed or changes
-its meaning, but not when a field is added. A test generates this page from the comments in `bench/src/report.rs`.
+its meaning, but not when a field is added. Beside the fields of `report`, the output has the field `details`. A test generates this page
+from the comments in `bench/src/report.rs` and `bench/src/details.rs`.
 ";
 
 /// A struct or an enum: its fields or variants with their types and comments.
@@ -147,7 +149,7 @@ fn values(item: &Item, page: &mut String) {
 
 fn written() -> String {
     let mut page = OPENING.to_owned();
-    let mut next = VecDeque::from(["Report".to_owned()]);
+    let mut next = VecDeque::from(["Report", "Details"].map(str::to_owned));
     let mut told = Vec::new();
     while let Some(name) = next.pop_front() {
         if told.contains(&name) {

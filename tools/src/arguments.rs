@@ -16,8 +16,8 @@ use crate::settings::join_lists;
 use crate::verbs::books::{account, statement, transfer, trial_balance};
 use crate::verbs::{
     balance, bench, cert, changes, cold, completion, config, credit, debug, demo, doctor, examples,
-    explain, export, format, history, import, inspect, keys, limits, man, members, plan, proxy,
-    reconcile, restore, rules, start, status, trace, transactions, upgrade,
+    explain, export, format, history, import, inspect, keys, limits, man, members, plan, profile,
+    proxy, reconcile, restore, rules, start, status, trace, transactions, upgrade,
 };
 
 /// The sections of the list of subcommands: the first subcommand of each, and its heading.
@@ -75,8 +75,8 @@ pub(crate) struct Cli {
 pub(crate) enum Verb {
     /// Run a sample bank on three temporary nodes, to try the API and kill nodes
     Demo(demo::Arguments),
-    /// Benchmark a temporary cluster on this machine and verify the result
-    Bench(bench::Arguments),
+    /// Benchmark a temporary or a running cluster, and verify the result
+    Bench(Box<bench::Arguments>),
     /// Check whether this machine is suitable, and suggest fixes
     Doctor(doctor::Arguments),
     /// Print worked examples, by topic
@@ -123,6 +123,8 @@ pub(crate) enum Verb {
     Trace(trace::Arguments),
     /// Find the best sites for the replicas, leaders and deciders of a bank
     Plan(plan::Arguments),
+    /// Take a flame graph or the slowest requests from a running node
+    Profile(profile::Arguments),
     /// Collect what support needs to understand a cluster
     Debug(debug::Arguments),
     /// Settle the payments between regions after a restore

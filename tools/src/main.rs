@@ -21,6 +21,7 @@ mod logger;
 mod moment;
 mod nodes;
 mod orders;
+mod out_file;
 mod panics;
 mod quantity;
 mod refusal;

@@ -24,6 +24,7 @@ pub(crate) mod limits;
 pub(crate) mod man;
 pub(crate) mod members;
 pub(crate) mod plan;
+pub(crate) mod profile;
 pub(crate) mod proxy;
 pub(crate) mod reconcile;
 pub(crate) mod restore;
@@ -81,6 +82,7 @@ pub(crate) fn run(verb: &Verb, format: Format) -> Result<Answer, Failure> {
         Verb::Transactions(arguments) => transactions::run(arguments, output),
         Verb::Trace(arguments) => trace::run(arguments, output),
         Verb::Plan(arguments) => plan::run(arguments, output),
+        Verb::Profile(arguments) => profile::run(arguments, output),
         Verb::Debug(arguments) => debug::run(arguments, output),
         Verb::Reconcile(arguments) => reconcile::run(arguments, output),
         Verb::Credit(arguments) => credit::run(arguments, output),

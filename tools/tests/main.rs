@@ -4,6 +4,7 @@
 #[allow(dead_code, reason = "the binary needs more of it")]
 mod authority;
 mod balance;
+mod benchmarks;
 mod books;
 #[path = "../../engine/tests/gateway/caller.rs"]
 #[allow(dead_code, reason = "the engine's tests need more of it")]

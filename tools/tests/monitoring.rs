@@ -5,6 +5,7 @@ mod backup;
 mod every_setting;
 mod failures;
 mod port;
+mod profiles;
 mod settings;
 mod tables;
 

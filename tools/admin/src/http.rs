@@ -6,7 +6,7 @@
 //! - One file descriptor is kept in reserve, so that the port still answers, and can report the
 //!   cause, when the process has run out of them.
 //! - Pages and metrics may use 2 % of one processor, and further requests get status 429. `/live`
-//!   and `/ready` are exempt from that limit.
+//!   and `/ready` are exempt from that limit, and so is `/profile`, of which only one runs at a time.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -119,14 +119,18 @@ async fn serve(mut stream: TcpStream, state: &State, budget: &Mutex<Budget>) -> 
                 more => length += more,
             }
             match access.admit(&head[..length]) {
-                Ok(Some(request)) => return Ok(answer(&request, state, budget).await),
-                Err((status, why)) => return Ok(Response::plain(status, why)),
                 // The pause keeps a head that arrives byte by byte from being parsed for each byte.
                 Ok(None) => sleep(10 * PAUSE).await,
+                _ => return Ok(()),
             }
         }
     };
-    let Response { status, kind, body } = timeout(READ_LIMIT, read).await??;
+    timeout(READ_LIMIT, read).await??;
+    let Response { status, kind, body } = match access.admit(&head[..length]).transpose() {
+        Some(Ok(request)) => answer(&request, state, budget).await,
+        Some(Err((status, why))) => Response::plain(status, why),
+        None => unreachable!("the head is complete"),
+    };
     let more = match &status[..3] {
         "401" => "WWW-Authenticate: Basic realm=\"Quorate\"\r\n",
         "429" => "Retry-After: 1\r\n",
@@ -156,6 +160,9 @@ async fn serve(mut stream: TcpStream, state: &State, budget: &Mutex<Budget>) -> 
 async fn answer(request: &Request<'_>, state: &State, budget: &Mutex<Budget>) -> Response {
     if let Some(response) = routes::cheap(request, state) {
         return response;
+    }
+    if request.path == "/profile" {
+        return routes::profile(request).await;
     }
     if routes::shows_peers(request) {
         state.peers.refresh().await;

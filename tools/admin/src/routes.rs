@@ -1,16 +1,19 @@
 //! The routes of the admin port and their responses.
 
+use std::io::ErrorKind;
+use std::time::Duration;
+
 use serde::Serialize;
 use serde_json::json;
 
 use crate::access::Request;
 use crate::console::{self, groups::Selection};
 use crate::reading::Reading;
-use crate::service::State;
+use crate::service::{State, spawn};
 use crate::summary::Summary;
 use crate::watch::{Verdict, Watch};
 use crate::words::timestamp;
-use crate::{json, lock, metrics};
+use crate::{json, lock, metrics, profiler, slow_requests};
 
 pub(crate) struct Response {
     pub(crate) status: &'static str,
@@ -56,6 +59,38 @@ pub(crate) fn cheap(request: &Request<'_>, state: &State) -> Option<Response> {
     })
 }
 
+/// Takes a profile for the number of seconds that the request names, on a thread of its own.
+pub(crate) async fn profile(request: &Request<'_>) -> Response {
+    let Ok(seconds @ 1..=profiler::SECONDS_MAX) =
+        request.parameter("seconds").unwrap_or("10").parse()
+    else {
+        let why = format!(
+            "seconds must be a whole number from 1 to {}",
+            profiler::SECONDS_MAX
+        );
+        return Response::plain("400 Bad Request", &why);
+    };
+    let (sender, taken) = tokio::sync::oneshot::channel();
+    // The send fails if the connection has been replaced.
+    let take = move || drop(sender.send(profiler::take(Duration::from_secs(seconds))));
+    let result = match spawn("profile", take) {
+        Ok(()) => taken
+            .await
+            .unwrap_or_else(|error| Err(std::io::Error::other(error))),
+        Err(error) => Err(error),
+    };
+    match result {
+        Ok(folded) => Response::ok("text/plain", folded),
+        Err(error) if error.kind() == ErrorKind::WouldBlock => {
+            Response::plain("409 Conflict", &error.to_string())
+        }
+        Err(error) => Response::plain(
+            "500 Internal Server Error",
+            &format!("the system refuses to sample threads: {error}"),
+        ),
+    }
+}
+
 /// Returns whether the response needs the peers' summaries. Every console page does, because it
 /// shows the verdict on the whole cluster.
 pub(crate) fn shows_peers(request: &Request<'_>) -> bool {
@@ -68,6 +103,10 @@ pub(crate) fn costly(request: &Request<'_>, state: &State) -> Response {
     match request.path {
         "/metrics" => Response::ok("text/plain; version=0.0.4", metrics::render(&watch)),
         "/status" => Response::ok("application/json", status(&watch)),
+        "/trace" => Response::ok(
+            "application/json",
+            slow_requests::trace(&monitor.slow_requests()),
+        ),
         "/status/bank" => match &watch.reading.bank {
             Some(bank) => Response::ok("application/json", json::write(&**bank)),
             None => Response::plain(
@@ -83,7 +122,7 @@ pub(crate) fn costly(request: &Request<'_>, state: &State) -> Response {
             Some(page) => Response::ok("text/html", page),
             None => Response::plain(
                 "404 Not Found",
-                "the paths are /, /live, /ready, /metrics, /status, /status/groups and /status/bank",
+                "the paths are /, /live, /ready, /metrics, /profile, /trace, /status, /status/groups and /status/bank",
             ),
         },
     }

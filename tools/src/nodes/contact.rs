@@ -5,7 +5,6 @@
 //! - Without a cluster's number, the certificate or the nodes themselves supply it.
 
 use std::env;
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -72,7 +71,6 @@ impl Contact {
 }
 
 impl Settings {
-    /// Reads the settings as `quorate start` would, with the same variables and the same default file.
     fn read(file: Option<&Path>) -> Result<Self, Failure> {
         let is_set = |name| env::var_os(name).is_some();
         let has_node = file.is_some() || is_set("QUORATE_CONFIG") || is_set("QUORATE_DATA_DIR");
@@ -84,14 +82,7 @@ impl Settings {
                 "the command line",
             ));
         }
-        let flag = file
-            .into_iter()
-            .flat_map(|file| ["--config".into(), file.into()]);
-        let line = ["quorate", "start"]
-            .map(OsString::from)
-            .into_iter()
-            .chain(flag);
-        let (node, _) = start::operation::read(line)?;
+        let node = start::operation::read_file(file)?;
         let given = (node.nodes.iter()).fold(Addresses::default(), |given, moved| {
             given.with_node(moved.id, moved.place.clone())
         });

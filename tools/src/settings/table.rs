@@ -17,7 +17,7 @@ const ONCE: [&str; 2] = ["lost_disk", "accept_loss"];
 /// that query a cluster.
 const WITHOUT_VARIABLE: [&str; 1] = ["cluster"];
 /// The settings that a reload changes without a restart.
-const RELOADED: [&str; 9] = [
+const RELOADED: [&str; 10] = [
     "log",
     "log_format",
     "log_keep",
@@ -27,6 +27,7 @@ const RELOADED: [&str; 9] = [
     "admin_names",
     "location",
     "coordinates",
+    "slow_requests",
 ];
 /// The value names of flags that cannot hold a secret. Only such values are shown in the log and
 /// the console.

@@ -1,9 +1,11 @@
-//! `quorate bench` starts a temporary cluster on this machine, puts it under load, verifies the
+//! `quorate bench` puts a temporary cluster on this machine or an existing one under load, verifies the
 //! result and prints a report.
 
+mod clients;
 mod drill;
 mod exchanges;
 mod reads;
+mod reports;
 mod roll;
 mod sites;
 mod world;
@@ -16,9 +18,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bench::analysis::SavedReport;
+use bench::options::{BATCH_MAX, batch_for};
 use bench::progress::{Bar, Progress};
-use bench::{BenchError, Extras, Options, Report};
+use bench::{BenchError, Extras, Options};
 use clap::Args;
+use clap::builder::ArgPredicate;
 use cold::location::{Location, LocationError};
 use net::tls::name::{Holder, Label};
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -40,6 +45,10 @@ Examples:
   quorate bench --rate 200000 --clients 8 --batch 512 --output json
   quorate bench --io threads --cores 2 --groups 64 --clients 64
   quorate bench --groups 4 --across 100 --batch 1
+  quorate bench --workload bank --html bank.html
+  quorate bench --sweep 50ms
+  quorate bench --addresses 10.0.0.1:4000 --rate 50000 --write-for-ever
+  quorate bench compare before.json after.json
   quorate bench --duration 5s --unprepared-too
   quorate bench --tls
   quorate bench --cold
@@ -55,10 +64,16 @@ is answered. That measures throughput, and the latencies are those of a saturate
 sent. If the verification of the result fails, the exit code is 1. docs/benchmarks.md describes \
 the files that --world needs.";
 
+/// The flags that select another benchmark than the main one.
+const OTHER_BENCHMARKS: [&str; 6] = ["world", "roll", "reads", "drill", "exchanges", "sites"];
+
 /// Flags of `quorate bench`.
 #[derive(Clone, Debug, Args)]
-#[command(after_help = EXAMPLES)]
+#[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
 pub(crate) struct Arguments {
+    #[command(subcommand)]
+    task: Option<reports::Task>,
+
     /// Number of replicas; each is a process on this machine
     #[arg(long, value_name = "N", default_value_t = 3, default_value_if("exchanges", "true", "1"), value_parser = clap::value_parser!(u32).range(1..=5), help_heading = "Cluster")]
     pub(crate) replicas: u32,
@@ -68,7 +83,7 @@ pub(crate) struct Arguments {
     pub(crate) cores: u32,
 
     /// Number of Raft groups, spread over the cores; at most --clients
-    #[arg(long, value_name = "N", default_value_t = 1, default_value_if("drill", "true", "4"), default_value_if("exchanges", "true", "2"), value_parser = clap::value_parser!(u32).range(1..=65_536), help_heading = "Cluster")]
+    #[arg(long, value_name = "N", default_value_t = 1, default_value_if("drill", "true", "4"), default_value_if("exchanges", "true", "2"), default_value_if("workload", "bank", "2"), value_parser = clap::value_parser!(u32).range(1..=65_536), help_heading = "Cluster")]
     pub(crate) groups: u32,
 
     /// I/O driver [default: glommio if io_uring works, otherwise threads]
@@ -117,9 +132,9 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_024), help_heading = "Load")]
     pub(crate) window: Option<u32>,
 
-    /// Number of transfers per batch
-    #[arg(long, value_name = "N", default_value_t = 8_189, default_value_if("drill", "true", "200"), value_parser = clap::value_parser!(u32).range(1..=8_189), help_heading = "Load")]
-    pub(crate) batch: u32,
+    /// Number of transfers per batch [default: 8189, or a thousandth of --rate]
+    #[arg(long, value_name = "N", default_value_if("drill", "true", "200"), value_parser = clap::value_parser!(u32).range(1..=8_189), help_heading = "Load")]
+    pub(crate) batch: Option<u32>,
 
     /// Number of accounts per group
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(2..=100_000_000), help_heading = "Load")]
@@ -147,7 +162,7 @@ pub(crate) struct Arguments {
     pub(crate) rate: Option<u64>,
 
     /// How long to measure
-    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_positive_duration, help_heading = "Load")]
+    #[arg(long, value_name = "TIME", default_value = "30s", default_value_if("sweep", ArgPredicate::IsPresent, "10s"), value_parser = parse_positive_duration, help_heading = "Load")]
     pub(crate) duration: Duration,
 
     /// How long to run the load before measuring
@@ -195,6 +210,18 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "FILE", help_heading = "Report")]
     pub(crate) hlog: Option<PathBuf>,
 
+    /// Also write the report with its plots to this HTML file, which needs no other file
+    #[arg(long, value_name = "FILE", conflicts_with_all = OTHER_BENCHMARKS, help_heading = "Report")]
+    pub(crate) html: Option<PathBuf>,
+
+    /// Find the highest rate whose 99th percentile stays within this time, in up to ten runs of 10 s
+    /// or of --duration [without a time: 100ms]
+    #[arg(long, value_name = "P99", num_args = 0..=1, default_missing_value = "100ms", value_parser = parse_positive_duration, conflicts_with_all = OTHER_BENCHMARKS, conflicts_with_all = ["rate", "hlog", "unprepared_too", "start_at"], help_heading = "Load")]
+    pub(crate) sweep: Option<Duration>,
+
+    #[command(flatten)]
+    pub(crate) through_clients: clients::Clients,
+
     #[command(flatten)]
     pub(crate) world: world::World,
 
@@ -215,6 +242,9 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
+    if let Some(task) = &arguments.task {
+        return reports::run(task, output);
+    }
     check(arguments)?;
     world::run(arguments, output).unwrap_or_else(|| measure(arguments, output))
 }
@@ -265,7 +295,7 @@ fn measure(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
         connections: arguments.connections.unwrap_or(0),
         window: arguments.window.unwrap_or(0),
         threads: arguments.threads.unwrap_or(0),
-        batch: arguments.batch,
+        batch: arguments.batch.unwrap_or(BATCH_MAX),
         accounts: arguments.accounts,
         zipf: arguments.zipf,
         across: arguments.across,
@@ -301,28 +331,72 @@ fn measure(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
         let place = place(arguments)?;
         return drill::measure(&arguments.drill, &options, place.as_ref(), output);
     }
-    load(arguments, &options, output)
+    let fitting = options
+        .rate
+        .filter(|_| arguments.batch.is_none())
+        .map(batch_for);
+    load(
+        arguments,
+        &Options {
+            batch: fitting.unwrap_or(options.batch),
+            ..options
+        },
+        output,
+    )
 }
 
 /// Runs the main benchmark.
 fn load(arguments: &Arguments, options: &Options, output: Output) -> Result<Answer, Failure> {
-    let mut bar = Bar::default();
-    let is_stopped = stopped_by_signals()?;
+    let (clients, place) = (
+        arguments.through_clients.load(arguments.random_ids)?,
+        place(arguments)?,
+    );
+    let page = reports::Page::new(arguments.html.as_deref())?;
+    let (mut bar, is_stopped) = (Bar::default(), stopped_by_signals()?);
     bar.stopped_by(Arc::clone(&is_stopped));
     let mut extras = Extras::default();
     extras.certify = arguments.tls.then_some(&certify);
     extras.scrape = arguments.scrape;
     extras.random_ids = arguments.random_ids;
     extras.rules = arguments.rules;
-    let run = match arguments.cold {
-        None => bench::run_with_extras(options, extras, &mut bar)
-            .map(|report| (formatted(output, &report, Report::to_text), report)),
-        Some(_) => bench::run_with_store(options, extras, place(arguments)?.as_ref(), &mut bar)
-            .map(|all| (formatted(output, &all, ToString::to_string), all.report)),
+    extras.backup = arguments.cold.as_ref().map(|_| place.as_ref());
+    extras.clients = clients.as_ref();
+    let run = match arguments.sweep {
+        None => bench::run_in_detail(options, extras, &mut bar).map(|run| (run, None)),
+        Some(goal) => {
+            bench::sweep::run(options, extras, (goal, arguments.batch.is_none()), &mut bar)
+                .map(|sweep| (sweep.report.clone(), Some(sweep)))
+        }
     };
     bar.finish();
-    let (text, report) = run.map_err(|error| failure(&error, &is_stopped))?;
-    let exit = if report.passed() {
+    let (mut run, sweep) = run.map_err(|error| match is_stopped.load(Ordering::Relaxed) {
+        true if arguments.through_clients.is_existing() => {
+            let cause = "it was stopped; the transfers so far stay in the cluster";
+            Failure::new(&internal::RUN_INTERRUPTED, cause, "quorate bench")
+        }
+        _ => failure(&error, &is_stopped),
+    })?;
+    run.report
+        .files
+        .extend(arguments.html.iter().map(|path| path.display().to_string()));
+    let (text, whole, name) = match &sweep {
+        None => (
+            formatted(output, &run, ToString::to_string),
+            run.to_string(),
+            "this run",
+        ),
+        Some(sweep) => (
+            formatted(output, sweep, ToString::to_string),
+            format!("{sweep}\n{run}"),
+            "the run shown below",
+        ),
+    };
+    page.write(
+        &whole,
+        &[(name.to_owned(), SavedReport::of(&run))],
+        sweep.as_ref(),
+    )?;
+    let exit = if run.report.passed() {
         Exit::Done
     } else {
         Exit::Failed
@@ -415,7 +489,7 @@ mod tests {
         let canonical = arguments(&[]).expect("every flag has a default");
         assert_eq!(
             (canonical.replicas, canonical.batch, canonical.rate),
-            (3, 8_189, None)
+            (3, None, None)
         );
         assert!(check(&canonical).is_ok());
     }

@@ -55,6 +55,7 @@ admin_token_file token ./token
 admin_names a.example,b.example c.example
 location Oslo Bergen
 coordinates -33.9,18.4 60.4,5.3
+slow_requests 0 4
 log info debug";
 
 const FORMATS: [&str; 3] = ["json", "journal", "text"];

@@ -1,4 +1,5 @@
-//! Fuzzes the parsers of admin port requests, settings files, and the values of settings and flags.
+//! Fuzzes the parsers of admin port requests, settings files, the values of settings and flags, saved
+//! reports and profiles.
 
 #![no_main]
 #![allow(
@@ -15,6 +16,8 @@ mod quantity;
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     admin::fuzz::check(bytes);
     let text = String::from_utf8_lossy(bytes);
+    bench::analysis::fuzz(bytes);
+    let _ = admin::profiler::flame_graph(&text);
     let _ = quantity::parse_duration(&text);
     let _ = quantity::parse_cluster(&text);
     let zone = moment::parse_zone(&text).unwrap_or(jiff::tz::TimeZone::UTC);

@@ -1,15 +1,19 @@
-//! The console's latency views: a comparison of the stages of a write, and a histogram of each
-//! stage.
+//! The console's latency views: a comparison of the stages of a write, a histogram of each stage, and
+//! the slowest requests.
 
 use engine::monitor::{BUCKET_BOUNDS_NS, Buckets, STAGES, Stage};
 use maud::{Markup, html};
 
-use crate::console::{View, pictures, table, time};
+use crate::console::{View, card, pictures, table, time};
 use crate::histogram::{mean, quantile, total};
+use crate::slow_requests;
 use crate::words::{ratio, thousands};
 
 /// The stages whose durations add up to the latency of a write.
 const WAY: &[Stage] = STAGES.split_at(Stage::Server as usize).0;
+
+/// The number of slow writes that are shown, and that of slow reads.
+const SLOWEST_ROWS: usize = 10;
 
 const fn meaning(stage: Stage) -> &'static str {
     match stage {
@@ -59,7 +63,55 @@ pub(super) fn page(view: &View<'_>) -> Markup {
         div.charts {
             @for stage in [Stage::Server].into_iter().chain(others) { (chart(stage, &view.stages[stage as usize])) }
         }
+        (slowest(view))
     }
+}
+
+/// Renders this node's slowest writes, and then its slowest reads.
+fn slowest(view: &View<'_>) -> Markup {
+    let all = view.monitor.slow_requests();
+    let kind = |is_read| {
+        all.iter()
+            .filter(move |(_, one)| one.is_read == is_read)
+            .take(SLOWEST_ROWS)
+    };
+    let parts = |mut parts: Vec<(&str, u64)>| {
+        parts.sort_by_key(|(_, nanos)| std::cmp::Reverse(*nanos));
+        let parts = parts
+            .iter()
+            .map(|(name, nanos)| format!("{name} {}", time(Some(*nanos))));
+        parts.collect::<Vec<_>>().join(", ")
+    };
+    let rows = html! {
+        @for (core, request) in kind(false).chain(kind(true)) {
+            tr {
+                th scope="row" { (time(Some(request.ended.since(request.began)))) }
+                td { (slow_requests::began(request).get(11..19).unwrap_or_default()) }
+                td { (slow_requests::operation(request)) }
+                td { (request.group) }
+                td { (core) }
+                td.prose { (parts(request.stages.iter().map(|(stage, from, to)| (stage.name(), to.since(*from))).collect())) }
+                td.prose { (parts(slow_requests::meanwhile(request))) }
+            }
+        }
+    };
+    let columns = [
+        "Took",
+        "Began, UTC",
+        "Operation",
+        "Group",
+        "Core",
+        "Stages",
+        "Its core meanwhile",
+    ];
+    let content = html! {
+        @if all.is_empty() {
+            p.soft { "This node has answered none in the last ten minutes, or its setting slow_requests is 0." }
+        } @else { (table("Slowest requests", &columns, &rows)) }
+    };
+    let export =
+        html! { a href="trace" download="quorate-trace.json" { "Export as a Chrome trace" } };
+    card("This node's slowest requests", &export, &content)
 }
 
 fn chart(stage: Stage, buckets: &Buckets) -> Markup {

@@ -23,7 +23,8 @@ use crate::failure::Failure;
 use crate::refusal;
 use crate::settings::given::{Setting, Settings};
 
-const USUAL_ADMIN: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 9640));
+pub(crate) const USUAL_ADMIN: SocketAddr =
+    SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 9640));
 const TOKEN_LETTERS_MIN: usize = 16;
 const LOCATION_LETTERS_MAX: usize = 64;
 
@@ -65,6 +66,11 @@ pub(crate) struct Operation {
     /// Position of the node on the console's map, in degrees north and east, as in 50.1,8.7
     #[arg(long, value_name = "LAT,LON", value_parser = parse_coordinates, allow_hyphen_values = true)]
     coordinates: Option<(f64, f64)>,
+
+    /// Number of the slowest writes, and of the slowest reads, that each core keeps for ten minutes for
+    /// the console; 0 turns the recording off
+    #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u16).range(0..=64))]
+    pub(super) slow_requests: u16,
 
     /// All settings that were given, each with its origin: a flag, a variable or the file.
     #[arg(skip)]
@@ -137,6 +143,20 @@ pub(crate) fn read(
     Ok((arguments, level))
 }
 
+/// Reads a node's settings as `quorate start` would, with the same variables and the same default file.
+pub(crate) fn read_file(file: Option<&Path>) -> Result<Box<Arguments>, Failure> {
+    let flag = file
+        .into_iter()
+        .flat_map(|file| ["--config".into(), file.into()]);
+    Ok(read(
+        ["quorate", "start"]
+            .map(OsString::from)
+            .into_iter()
+            .chain(flag),
+    )?
+    .0)
+}
+
 /// Returns the engine's options after validating them against the layout in the data folder.
 pub(super) fn fitting_options(arguments: &Arguments) -> Result<Options, Failure> {
     let (options, place) = (
@@ -161,7 +181,11 @@ impl Operation {
         }
     }
 
-    pub(super) fn address(&self) -> Result<Option<SocketAddr>, Failure> {
+    pub(crate) fn token_file(&self) -> Option<&Path> {
+        self.admin_token_file.as_deref()
+    }
+
+    pub(crate) fn address(&self) -> Result<Option<SocketAddr>, Failure> {
         match &self.admin {
             None => Ok(Some(USUAL_ADMIN)),
             Some(AdminPort::None) => Ok(None),
@@ -245,7 +269,7 @@ fn cannot_listen(error: &std::io::Error, place: &Place) -> Failure {
     .with_fix(vec![fix])
 }
 
-fn read_token(path: &Path) -> Result<String, Failure> {
+pub(crate) fn read_token(path: &Path) -> Result<String, Failure> {
     let refused = |cause| {
         Failure::new(
             &usage::ADMIN_TOKEN,

@@ -34,7 +34,17 @@ pub(super) struct Operated {
 struct InForce {
     settings: Settings,
     options: Options,
+    slow_requests: u16,
     node: Option<Reloader>,
+}
+
+impl InForce {
+    fn tell_node(&self) {
+        if let Some(node) = &self.node {
+            node.reload(&self.options);
+            node.keep_slow_requests(self.slow_requests.into());
+        }
+    }
 }
 
 impl Operated {
@@ -64,6 +74,7 @@ impl Operated {
             in_force: Arc::new(Mutex::new(InForce {
                 settings,
                 options: options.clone(),
+                slow_requests: operation.slow_requests,
                 node: None,
             })),
         };
@@ -90,8 +101,8 @@ impl Operated {
     pub(super) fn monitor(&self) -> Monitor {
         let (monitor, reloader) = self.admin.monitor();
         let mut in_force = self.in_force();
-        reloader.reload(&in_force.options);
         in_force.node = Some(reloader);
+        in_force.tell_node();
         monitor
     }
 
@@ -140,8 +151,9 @@ impl Operated {
         (profile.settings, profile.not_taken) =
             (given.iter().map(Setting::shown).collect(), waiting.clone());
         self.admin.change(|before| *before = profile);
-        in_force.node.iter().for_each(|node| node.reload(&options));
         (in_force.settings.given, in_force.options) = (given, options);
+        in_force.slow_requests = arguments.operation.slow_requests;
+        in_force.tell_node();
         log::set_max_level(level);
         events::set_format(arguments.operation.format());
         let changed = if changed.is_empty() {

@@ -1,0 +1,206 @@
+//! Reads saved reports, and merges, compares and draws them.
+//!
+//! A [`SavedReport`] has those fields of a report that this needs, at the same places in the JSON. A merged
+//! report can therefore be merged, compared and drawn again.
+
+mod compare;
+mod html;
+mod merge;
+mod plot;
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use hdrhistogram::Histogram;
+use hdrhistogram::serialization::{Deserializer, Serializer, V2Serializer};
+use serde::{Deserialize, Serialize};
+
+pub use self::compare::{Comparison, Difference, compare};
+pub use self::html::html;
+pub use self::merge::merge;
+use crate::details::{DetailedReport, Details, RunFigures};
+use crate::report::{SCHEMA_VERSION, Summary};
+use crate::stages::{CLIENT_E2E, latencies};
+
+/// The longest measured window, in seconds. It bounds the memory that a merge needs.
+const SECONDS_MAX: f64 = 31.0 * 86_400.0;
+
+/// The part of a report that can be read back from its JSON.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SavedReport {
+    schema_version: u32,
+    headline: String,
+    passed: bool,
+    run: Run,
+    claim: Claim,
+    latency: Latency,
+    #[serde(default)]
+    replication: Replication,
+    #[serde(default, skip_serializing)]
+    repeats: Repeats,
+    /// Reports of earlier releases have no details.
+    #[serde(default)]
+    details: Details,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Run {
+    /// The id of the run, or those of all merged runs with commas between them.
+    id: String,
+    duration_s: f64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Claim {
+    tx_per_s: f64,
+    batch: u32,
+    offered_tx_per_s: Option<f64>,
+    accepted: u64,
+    tx_by_second: Vec<u64>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Latency {
+    valid: bool,
+    why_not: Option<String>,
+    #[serde(skip_deserializing)]
+    client_e2e: Summary,
+    #[serde(default)]
+    stages: BTreeMap<String, Stage>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct Stage {
+    mean_ns: f64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Replication {
+    replicas: u32,
+    groups: u32,
+    cores: u32,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+struct Repeats {
+    tx_per_s: Vec<f64>,
+}
+
+impl SavedReport {
+    /// Parses the output of `quorate bench --output json`, or that of a merge.
+    ///
+    /// # Errors
+    /// Returns the reason why the text is no such report.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let mut report: Self = serde_json::from_str(text).map_err(|error| error.to_string())?;
+        if report.schema_version != SCHEMA_VERSION {
+            return Err(format!(
+                "its schema_version is {}, and not {SCHEMA_VERSION}",
+                report.schema_version
+            ));
+        }
+        if !(0.001..=SECONDS_MAX).contains(&report.run.duration_s) {
+            return Err(format!("its duration_s is {}", report.run.duration_s));
+        }
+        for (name, text) in &report.details.histograms {
+            let histogram =
+                decode(text).ok_or_else(|| format!("its histogram {name} is damaged"))?;
+            match name.as_str() {
+                CLIENT_E2E => report.latency.client_e2e = Summary::of(&histogram),
+                _ => drop(
+                    report
+                        .details
+                        .reads
+                        .insert(name.clone(), Summary::of(&histogram)),
+                ),
+            }
+        }
+        if report.details.runs.is_empty() {
+            let rates = report.repeats.tx_per_s.iter();
+            report.details.runs = rates
+                .map(|rate| RunFigures::new(*rate, None, None))
+                .collect();
+        }
+        Ok(report)
+    }
+
+    /// Returns what saving a report and reading it again would give.
+    pub fn of(report: &DetailedReport) -> Self {
+        let text = serde_json::to_string(report).expect("numbers, texts and maps of them");
+        Self::parse(&text).expect("the benchmark reads its own reports")
+    }
+
+    /// Returns whether every run of the report has passed its verification.
+    pub const fn passed(&self) -> bool {
+        self.passed
+    }
+
+    fn histograms(&self) -> impl Iterator<Item = (&str, Histogram<u64>)> {
+        let all = self.details.histograms.iter();
+        all.filter_map(|(name, text)| Some((name.as_str(), decode(text)?)))
+    }
+
+    /// Returns the names and the values of the settings that decide what was measured.
+    fn conditions(&self) -> [(&'static str, String); 7] {
+        let or_usual =
+            |name: &str, usual: &str| if name.is_empty() { usual } else { name }.to_owned();
+        let offered = self.claim.offered_tx_per_s;
+        [
+            ("workload", or_usual(&self.details.workload, "plain")),
+            ("protocol", or_usual(&self.details.protocol, "direct")),
+            ("batch", self.claim.batch.to_string()),
+            ("replicas", self.replication.replicas.to_string()),
+            ("groups", self.replication.groups.to_string()),
+            ("cores", self.replication.cores.to_string()),
+            (
+                "rate",
+                offered.map_or("a closed loop".to_owned(), |rate| format!("{rate:.0}")),
+            ),
+        ]
+    }
+}
+
+pub(crate) fn encode(histogram: &Histogram<u64>) -> String {
+    let mut bytes = Vec::new();
+    V2Serializer::new()
+        .serialize(histogram, &mut bytes)
+        .expect("writing to memory");
+    STANDARD.encode(bytes)
+}
+
+/// Decodes a histogram that has the bounds of [`latencies`].
+fn decode(text: &str) -> Option<Histogram<u64>> {
+    let (bytes, empty) = (
+        STANDARD.decode(text).ok()?,
+        STANDARD.decode(encode(&latencies())).ok()?,
+    );
+    // The header has a cookie, the length of the rest, and the bounds. The library allocates what it says.
+    let (head, rest) = bytes.split_first_chunk::<40>()?;
+    let length = u32::try_from(rest.len()).ok()?.to_be_bytes();
+    (head[..4] == empty[..4] && head[4..8] == length && head[8..] == empty[8..40]).then_some(())?;
+    let histogram: Histogram<u64> = Deserializer::new().deserialize(&mut &bytes[..]).ok()?;
+    // Sums of larger counts could overflow.
+    (histogram.len() < 1 << 48).then_some(histogram)
+}
+
+/// Parses any bytes, and merges, compares and draws the result. Returns whether they were a report.
+#[doc(hidden)]
+pub fn fuzz(bytes: &[u8]) -> bool {
+    let Ok(report) = SavedReport::parse(&String::from_utf8_lossy(bytes)) else {
+        return false;
+    };
+    let mut other = report.clone();
+    (other.run.id, other.details.window_unix_ms) = ("other".to_owned(), 4_000);
+    let text = compare([&report, &other]).to_string();
+    let both = [(String::new(), report), (String::new(), other)];
+    html(
+        &merge(&both).map_or(text, |merged| merged.to_string()),
+        &both,
+        None,
+    );
+    true
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,167 @@
+//! Decides whether two reports differ beyond noise, by the Mann-Whitney test on their runs.
+//!
+//! Only separate runs count as samples. The seconds of one run share its placement in memory and the
+//! host's load of that minute, so they would make every difference look certain.
+
+use std::fmt;
+
+use serde::Serialize;
+
+use super::SavedReport;
+use crate::details::RunFigures;
+use crate::report::SCHEMA_VERSION;
+use crate::text::{duration, grouped};
+
+/// With fewer runs in a report, no result has a chance below 5 %.
+const RUNS_MIN: usize = 4;
+/// The number of standard deviations beyond which the chance of a result is below 5 %.
+const DEVIATIONS: f64 = 1.96;
+
+/// The name of a figure, whether more of it is better, and its value in a run.
+type Figure = (&'static str, bool, fn(&RunFigures) -> Option<f64>);
+
+const FIGURES: [Figure; 4] = [
+    ("tx_per_s", true, |run| Some(run.tx_per_s)),
+    ("ns_per_transfer", false, |run| run.ns_per_transfer),
+    ("p50_ns", false, |run| run.p50_ns.map(|nanos| nanos as f64)),
+    ("p99_ns", false, |run| run.p99_ns.map(|nanos| nanos as f64)),
+];
+
+/// The result of comparing a second report with a first one.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Comparison {
+    /// The version of the JSON format.
+    pub schema_version: u32,
+    /// True if a figure differs beyond noise. It is `None` if the runs are too few to tell.
+    pub differ: Option<bool>,
+    /// The figures that both reports have.
+    pub figures: Vec<Difference>,
+    /// The conditions in which the reports differ, and failed verifications.
+    pub notes: Vec<String>,
+}
+
+/// One figure of both reports.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Difference {
+    /// The figure's name in `details.runs` of a report.
+    pub figure: &'static str,
+    /// The number of runs in each report.
+    pub runs: [usize; 2],
+    /// The median of each report.
+    pub medians: [f64; 2],
+    /// The change from the first median to the second, in percent.
+    pub change_pct: f64,
+    /// How the second report compares: `better`, `worse`, `within noise` or `too few runs`.
+    pub verdict: &'static str,
+}
+
+/// Compares the second report with the first.
+pub fn compare(reports: [&SavedReport; 2]) -> Comparison {
+    let difference = |(figure, is_more_better, value): Figure| {
+        let samples = reports.map(|report| {
+            let mut values = Vec::from_iter(report.details.runs.iter().filter_map(value));
+            values.sort_by(f64::total_cmp);
+            values
+        });
+        let runs = samples.each_ref().map(Vec::len);
+        let medians = [median(&samples[0])?, median(&samples[1])?];
+        let verdict = match deviations(&samples[0], &samples[1]) {
+            _ if runs[0].min(runs[1]) < RUNS_MIN => "too few runs",
+            z if z.abs() <= DEVIATIONS => "within noise",
+            z if (z > 0.0) == is_more_better => "better",
+            _ => "worse",
+        };
+        Some(Difference {
+            figure,
+            runs,
+            medians,
+            change_pct: 100.0 * (medians[1] / medians[0] - 1.0),
+            verdict,
+        })
+    };
+    let figures = Vec::from_iter(FIGURES.into_iter().filter_map(difference));
+    let has = |verdict| figures.iter().any(|figure| figure.verdict == verdict);
+    let differ = has("better") || has("worse");
+    let conditions = reports[0]
+        .conditions()
+        .into_iter()
+        .zip(reports[1].conditions());
+    let other = conditions.filter(|(one, other)| one != other);
+    let mut notes = Vec::from_iter(
+        other.map(|((what, one), (_, other))| format!("the {what} differs: {one} and {other}")),
+    );
+    for (_, name) in reports
+        .iter()
+        .zip(["first", "second"])
+        .filter(|(report, _)| !report.passed)
+    {
+        notes.push(format!("the {name} report FAILED its verification"));
+    }
+    Comparison {
+        schema_version: SCHEMA_VERSION,
+        differ: (differ || has("within noise")).then_some(differ),
+        figures,
+        notes,
+    }
+}
+
+fn median(sorted: &[f64]) -> Option<f64> {
+    Some(f64::midpoint(
+        *sorted.get(sorted.len() / 2)?,
+        sorted[(sorted.len() - 1) / 2],
+    ))
+}
+
+/// Returns by how many standard deviations the values of `second` exceed those of the sorted `first` more
+/// often than chance would have it. It is the normal approximation of U, with a correction for continuity.
+fn deviations(first: &[f64], second: &[f64]) -> f64 {
+    let wins = |value: &f64| {
+        first.partition_point(|one| one < value) + first.partition_point(|one| one <= value)
+    };
+    let (n, m) = (first.len() as f64, second.len() as f64);
+    let excess = second.iter().map(wins).sum::<usize>() as f64 / 2.0 - n * m / 2.0;
+    (excess.abs() - 0.5).max(0.0).copysign(excess) / (n * m * (n + m + 1.0) / 12.0).sqrt()
+}
+
+impl fmt::Display for Comparison {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self.differ {
+            Some(true) => "the reports differ beyond noise\n",
+            Some(false) => "the reports do not differ beyond noise\n",
+            None => "noise cannot be told from a difference with fewer than four runs each; measure with --repeats 5\n",
+        })?;
+        self.notes
+            .iter()
+            .try_for_each(|note| writeln!(f, "  ! {note}"))?;
+        writeln!(
+            f,
+            "\n  {:<16}{:>12}{:>12}{:>9}{:>9}  the second is",
+            "median of", "first", "second", "change", "runs"
+        )?;
+        for Difference {
+            figure,
+            runs,
+            medians,
+            change_pct,
+            verdict,
+        } in &self.figures
+        {
+            let (name, show): (_, fn(u64) -> String) = match *figure {
+                "tx_per_s" => ("transfers/s", grouped),
+                "ns_per_transfer" => ("CPU/transfer", duration),
+                latency => (latency.trim_end_matches("_ns"), duration),
+            };
+            let ([one, other], runs) = (
+                medians.map(|median| show(median as u64)),
+                format!("{}, {}", runs[0], runs[1]),
+            );
+            writeln!(
+                f,
+                "  {name:<16}{one:>12}{other:>12}{change_pct:>+7.1} %{runs:>9}  {verdict}"
+            )?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,183 @@
+//! Merges the reports of several runs into one.
+//!
+//! The merged rate is all transfers divided by the time in which any run measured. So the rates of runs at
+//! the same time add up, and those of consecutive runs are averaged. Only the clients' figures are merged,
+//! because runs on one cluster report the same servers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use super::{Claim, Latency, Run, SECONDS_MAX, SavedReport, encode};
+use crate::details::{Details, RunFigures};
+use crate::render::{percentiles, percentiles_heading};
+use crate::report::Summary;
+use crate::stages::{CLIENT_E2E, latencies};
+use crate::text::{grouped, short};
+
+/// Merges reports, of which each comes with the name of its file.
+///
+/// # Errors
+/// Returns the reason why the reports do not belong together.
+pub fn merge(reports: &[(String, SavedReport)]) -> Result<SavedReport, String> {
+    let (first, ids) = (
+        check(reports)?,
+        reports.iter().map(|(_, report)| &*report.run.id),
+    );
+    if reports.len() == 1 {
+        return Ok(first.clone());
+    }
+    let mut all = Vec::from_iter(reports.iter().map(|(_, report)| report));
+    all.sort_by_key(|report| report.details.window_unix_ms);
+    let (seconds, tx_by_second) = timeline(&all)?;
+    let mut histograms = BTreeMap::new();
+    for (name, histogram) in all.iter().flat_map(|report| report.histograms()) {
+        let sum = histograms.entry(name).or_insert_with(latencies);
+        sum.add(histogram)
+            .expect("all histograms have the same bounds");
+    }
+    // Each run counts by the part of the time that it covers.
+    let over_time = |rate: fn(&Claim) -> Option<f64>| {
+        let parts = all
+            .iter()
+            .map(|report| Some(rate(&report.claim)? * report.run.duration_s / seconds));
+        parts.sum::<Option<f64>>()
+    };
+    let (tx_per_s, offered) = (
+        over_time(|claim| Some(claim.tx_per_s)).unwrap_or(0.0),
+        over_time(|claim| claim.offered_tx_per_s),
+    );
+    let at_once = all.iter().map(|report| report.run.duration_s).sum::<f64>() / seconds;
+    let client_e2e = histograms
+        .get(CLIENT_E2E)
+        .map(Summary::of)
+        .unwrap_or_default();
+    let runs = match at_once < 1.001 {
+        true => all
+            .iter()
+            .flat_map(|report| report.details.runs.clone())
+            .collect(),
+        false => vec![RunFigures::new(
+            tx_per_s,
+            None,
+            offered.map(|_| &client_e2e),
+        )],
+    };
+    let (passed, why_not) = (
+        all.iter().all(|report| report.passed),
+        all.iter().find_map(|report| report.latency.why_not.clone()),
+    );
+    let (mark, count) = (if passed { "" } else { "FAILED: " }, all.len());
+    let reads = histograms.iter().filter(|(name, _)| **name != CLIENT_E2E);
+    Ok(SavedReport {
+        headline: format!(
+            "{mark}{} tx/s ({count} reports merged, {at_once:.1} at a time, over {seconds:.1} s)",
+            short(tx_per_s)
+        ),
+        passed,
+        run: Run {
+            id: Vec::from_iter(ids).join(","),
+            duration_s: seconds,
+        },
+        claim: Claim {
+            tx_per_s,
+            offered_tx_per_s: offered,
+            accepted: all
+                .iter()
+                .fold(0, |sum, report| report.claim.accepted.saturating_add(sum)),
+            tx_by_second,
+            batch: first.claim.batch,
+        },
+        latency: Latency {
+            valid: why_not.is_none(),
+            why_not,
+            client_e2e,
+            stages: BTreeMap::new(),
+        },
+        details: Details {
+            window_unix_ms: all[0].details.window_unix_ms,
+            reads: reads
+                .map(|(name, times)| ((*name).to_owned(), Summary::of(times)))
+                .collect(),
+            histograms: histograms
+                .iter()
+                .map(|(name, times)| ((*name).to_owned(), encode(times)))
+                .collect(),
+            threads: Vec::new(),
+            projected_tx_per_s: None,
+            runs,
+            ..first.details.clone()
+        },
+        ..first.clone()
+    })
+}
+
+/// Returns the first report, if all have histograms and the same conditions, and none has a run of another.
+fn check(reports: &[(String, SavedReport)]) -> Result<&SavedReport, String> {
+    let ((first_name, first), mut ids) = (
+        reports.first().ok_or("there is no report")?,
+        BTreeSet::new(),
+    );
+    for (name, report) in reports {
+        if report.details.histograms.is_empty() {
+            return Err(format!(
+                "{name} has no histograms, because an earlier release wrote it"
+            ));
+        }
+        if let Some(id) = report.run.id.split(',').find(|id| !ids.insert(*id)) {
+            return Err(format!("{name} has the run {id}, which would count twice"));
+        }
+        let mut conditions = first.conditions().into_iter().zip(report.conditions());
+        if let Some(((what, one), (_, other))) =
+            conditions.find(|(one, other)| one.0 != "rate" && one != other)
+        {
+            return Err(format!(
+                "{first_name} has the {what} {one}, but {name} has {other}"
+            ));
+        }
+    }
+    Ok(first)
+}
+
+/// Returns the seconds in which any of the sorted reports measured, and the transfers in each of them.
+fn timeline(reports: &[&SavedReport]) -> Result<(f64, Vec<u64>), String> {
+    let (mut covered, mut end, mut by_second) = (0.0, 0.0, Vec::<u64>::new());
+    for report in reports {
+        let start =
+            (report.details.window_unix_ms - reports[0].details.window_unix_ms) as f64 / 1e3;
+        // Pauses between the runs are left out.
+        let offset = covered - f64::max(end - start, 0.0);
+        covered = covered.max(offset + report.run.duration_s);
+        end = f64::max(end, start + report.run.duration_s);
+        if covered > SECONDS_MAX {
+            return Err("the runs together are longer than a month".to_owned());
+        }
+        let (first, counts) = (offset.round() as usize, &report.claim.tx_by_second);
+        by_second.resize(by_second.len().max(first + counts.len()), 0);
+        for (sum, count) in by_second[first..].iter_mut().zip(counts) {
+            *sum = sum.saturating_add(*count);
+        }
+    }
+    Ok((covered, by_second))
+}
+
+impl fmt::Display for SavedReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
+            "{}\n  {} transfers accepted\n",
+            self.headline,
+            grouped(self.claim.accepted)
+        )?;
+        self.latency
+            .why_not
+            .iter()
+            .try_for_each(|why| writeln!(f, "  {CLIENT_E2E}: {why}"))?;
+        let mut table = String::new();
+        percentiles_heading(&mut table)?;
+        percentiles(&mut table, CLIENT_E2E, &self.latency.client_e2e, None)?;
+        for (name, summary) in &self.details.reads {
+            percentiles(&mut table, name, summary, None)?;
+        }
+        f.write_str(&table)
+    }
+}

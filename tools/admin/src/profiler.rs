@@ -1,0 +1,146 @@
+//! Samples the stacks of this process's threads, without `perf` and without privileges.
+//!
+//! The result has the folded format that speedscope, Grafana and `flamegraph.pl` read. Each line has a
+//! thread and its functions from the outermost to the innermost, and then the number of samples:
+//!
+//! ```text
+//! quorate-0;shard::shard::Shard<D,T,M>::pass;rows::pack 12
+//! ```
+//!
+//! - A thread is sampled only while it uses a processor. Time in the kernel counts for the function that
+//!   made the system call.
+//! - Between two profiles no timer exists, so the profiler then costs nothing.
+
+mod flame_graph;
+mod sampling;
+
+use std::collections::BTreeMap;
+use std::ffi::c_void;
+use std::fmt::Write;
+use std::sync::{Mutex, TryLockError};
+use std::time::Duration;
+use std::{fs, io};
+
+pub use self::flame_graph::flame_graph;
+use self::sampling::Sampling;
+
+/// The number of samples in one second of a thread's processor time. It is no divisor of the usual
+/// periods, so that periodic work is not always hit or always missed.
+pub const SAMPLES_PER_SECOND: u64 = 199;
+/// The longest profile, in seconds.
+pub const SECONDS_MAX: u64 = 120;
+
+/// Samples the threads that exist now for this time, and returns their folded stacks.
+///
+/// # Errors
+/// Returns `WouldBlock` while another profile is taken, or the error with which the system refuses.
+pub fn take(time: Duration) -> io::Result<String> {
+    static ALONE: Mutex<()> = Mutex::new(());
+    let alone = ALONE.try_lock();
+    if let Err(TryLockError::WouldBlock) = alone {
+        return Err(io::Error::new(
+            io::ErrorKind::WouldBlock,
+            "another profile is being taken",
+        ));
+    }
+    let threads = threads()?;
+    let sampling = Sampling::start(threads.iter().map(|(id, _)| *id))?;
+    // Nothing is ever sent. Unlike a park, this wait does not end early.
+    let (_sender, nothing) = std::sync::mpsc::channel::<()>();
+    let _ = nothing.recv_timeout(time);
+    let (mut stacks, mut names) = (BTreeMap::<String, u64>::new(), BTreeMap::new());
+    let lost = sampling.finish(|thread, weight, addresses| {
+        let mut stack = threads[thread].1.clone();
+        for address in addresses.iter().rev() {
+            stack += names
+                .entry(*address)
+                .or_insert_with(|| functions_at(*address))
+                .as_str();
+        }
+        *stacks.entry(stack).or_default() += weight;
+    });
+    // The debug information would otherwise stay in memory.
+    backtrace::clear_symbol_cache();
+    stacks.extend((lost > 0).then(|| ("[beyond the profiler's memory]".to_owned(), lost)));
+    let mut folded = String::new();
+    for (stack, samples) in stacks {
+        writeln!(folded, "{stack} {samples}").expect("writing to a string");
+    }
+    Ok(folded)
+}
+
+/// Returns the id and the name of each thread of this process.
+fn threads() -> io::Result<Vec<(i32, String)>> {
+    let thread = |entry: fs::DirEntry| {
+        let name = fs::read_to_string(entry.path().join("comm")).ok()?;
+        Some((
+            entry.file_name().to_str()?.parse().ok()?,
+            frame(name.trim_end()),
+        ))
+    };
+    Ok(fs::read_dir("/proc/self/task")?
+        .flatten()
+        .filter_map(thread)
+        .collect())
+}
+
+/// Returns the function at a return address and those inlined there, each after a semicolon.
+fn functions_at(address: usize) -> String {
+    let mut functions = String::new();
+    backtrace::resolve(address as *mut c_void, |symbol| {
+        if let Some(name) = symbol.name() {
+            functions.insert_str(0, &format!(";{}", frame(&format!("{name:#}"))));
+        }
+    });
+    match functions.is_empty() {
+        true => ";[unnamed]".to_owned(),
+        false => functions,
+    }
+}
+
+/// Removes the format's separators from a name. The types of arrays have semicolons.
+fn frame(name: &str) -> String {
+    name.replace([';', '\n'], ",")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use super::*;
+
+    #[inline(never)]
+    fn burn_for_the_profile(is_done: &AtomicBool) {
+        while !is_done.load(Ordering::Relaxed) {
+            std::hint::black_box(vec![0_u8; 64]);
+        }
+    }
+
+    #[test]
+    fn a_busy_thread_shows_with_its_function_and_a_sleeping_one_does_not() {
+        let (is_done, (wake, sleep)) = (AtomicBool::new(false), std::sync::mpsc::channel::<()>());
+        let named = |name: &str| std::thread::Builder::new().name(name.to_owned());
+        let is_burning =
+            |line: &str| line.starts_with("burner;") && line.contains("burn_for_the_profile");
+        let folded = std::thread::scope(|scope| {
+            named("burner")
+                .spawn_scoped(scope, || burn_for_the_profile(&is_done))
+                .unwrap();
+            named("sleeper")
+                .spawn_scoped(scope, move || sleep.recv())
+                .unwrap();
+            // On a busy machine, the thread may get no processor during one profile.
+            let mut profiles =
+                (0..100).map(|_| take(Duration::from_millis(200)).unwrap_or_default());
+            let folded = profiles.find(|folded| folded.lines().any(is_burning));
+            is_done.store(true, Ordering::Relaxed);
+            drop(wake);
+            folded.expect("a profile has the busy thread")
+        });
+        assert!(
+            !folded.contains("sleeper") && !folded.contains("sampling"),
+            "{folded}"
+        );
+        assert!(flame_graph(&folded).is_some_and(|svg| svg.contains("burner")));
+    }
+}

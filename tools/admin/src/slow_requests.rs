@@ -1,0 +1,90 @@
+//! Names a node's slowest requests, and exports them in Chrome's Trace Event Format, which Perfetto and
+//! `chrome://tracing` read.
+//!
+//! Each request appears as a process with two tracks: its stages, and what its core did meanwhile. All
+//! begin at the time 0, so that they can be compared.
+
+use engine::clock::SystemClock;
+use engine::gateway::once::LEDGER_ONCE;
+use engine::monitor::slow::{ACTIVITIES, SlowRequest};
+use ledger::operations::Operation;
+use serde_json::{Map, Value, json};
+
+use crate::words::{display_nanos, timestamp};
+
+/// Returns the name of a request's operation, or its number if the ledger does not know it.
+pub(crate) fn operation(request: &SlowRequest) -> String {
+    let mut variants = LEDGER_ONCE.iter();
+    let once = variants.find(|once| [once.operation, once.told].contains(&request.operation));
+    let number = once.map_or(request.operation, |once| once.inner);
+    let known = Operation::find(number).map(|row| row.name.to_lowercase());
+    known.unwrap_or_else(|| format!("operation {number}"))
+}
+
+/// Returns the wall-clock time at which a request began.
+pub(crate) fn began(request: &SlowRequest) -> String {
+    timestamp(
+        SystemClock
+            .wall()
+            .saturating_sub(SystemClock.now().since(request.began)),
+    )
+}
+
+/// Returns the nanoseconds for which the core did each thing during a request, the longest first.
+pub(crate) fn meanwhile(request: &SlowRequest) -> Vec<(&'static str, u64)> {
+    let known = request.activity_ns.iter().sum::<u64>() + request.unrecorded_ns;
+    let waited = request.ended.since(request.began).saturating_sub(known);
+    let names = ACTIVITIES.iter().map(|activity| activity.name());
+    let mut all = Vec::from_iter(names.zip(request.activity_ns));
+    all.extend([("waiting", waited), ("not recorded", request.unrecorded_ns)]);
+    all.retain(|(_, nanos)| *nanos > 0);
+    all.sort_by_key(|(_, nanos)| std::cmp::Reverse(*nanos));
+    all
+}
+
+pub(crate) fn trace(requests: &[(u16, SlowRequest)]) -> String {
+    let mut events = Vec::new();
+    for (process, (core, request)) in (1..).zip(requests) {
+        let (operation, took) = (
+            operation(request),
+            display_nanos(request.ended.since(request.began)),
+        );
+        let title = format!(
+            "{took}: {operation} in group {} at {}",
+            request.group,
+            began(request)
+        );
+        for (kind, track, name) in [
+            ("process_name", 0, title),
+            ("thread_name", 1, "request".to_owned()),
+            ("thread_name", 2, format!("core {core}")),
+        ] {
+            events.push(json!({ "ph": "M", "name": kind, "pid": process, "tid": track, "args": { "name": name } }));
+        }
+        let micros = |nanos: u64| nanos as f64 / 1e3;
+        let span = |track: u32, name: &str, from: u64, to: u64| {
+            let (start, length) = (
+                from.saturating_sub(request.began.0),
+                to.saturating_sub(from),
+            );
+            json!({ "ph": "X", "name": name, "pid": process, "tid": track, "ts": micros(start), "dur": micros(length) })
+        };
+        let total = |(name, nanos)| (format!("core {name}, us"), Value::from(micros(nanos)));
+        let mut whole = span(1, &operation, request.began.0, request.ended.0);
+        whole["args"] = Map::from_iter(meanwhile(request).into_iter().map(total)).into();
+        events.push(whole);
+        events.extend(
+            request
+                .stages
+                .iter()
+                .map(|(stage, from, to)| span(1, stage.name(), from.0, to.0)),
+        );
+        events.extend(
+            request
+                .activities
+                .iter()
+                .map(|(what, from, to)| span(2, what.name(), from.0, to.0)),
+        );
+    }
+    json!({ "traceEvents": events, "displayTimeUnit": "ms" }).to_string()
+}

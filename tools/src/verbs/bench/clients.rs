@@ -1,0 +1,167 @@
+//! The flags with which `quorate bench` sends its load as applications do, also to an existing cluster.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bench::clients::{ClientLoad, Existing, FIRST_LEDGER};
+use clap::{ArgGroup, Args, ValueEnum};
+use engine::addresses::place::Place;
+use engine::clock::SystemClock;
+use jiff::tz::TimeZone;
+
+use super::OTHER_BENCHMARKS;
+use crate::catalogue::usage;
+use crate::failure::Failure;
+use crate::moment::{SECOND, Typed, display_instant, parse_moment};
+use crate::nodes::Nodes;
+use crate::quantity::parse_cluster;
+
+/// The flags that only the load straight to the leaders heeds.
+const UNHEEDED: [&str; 6] = ["tls", "scrape", "rules", "across", "connections", "window"];
+/// The flags that only a temporary cluster heeds.
+const OF_TEMPORARY: [&str; 8] = [
+    "replicas",
+    "cores",
+    "keys",
+    "cold",
+    "start_flags",
+    "reserve_transfers",
+    "preallocate",
+    "unprepared_too",
+];
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Workload {
+    /// Transfers between accounts without limits
+    Plain,
+    /// Random ids, skewed accounts, holds and their posts, fees, exchanges, balance reads and statements
+    Bank,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Protocol {
+    /// Quorate's ledger client
+    Native,
+    /// TigerBeetle's protocol, through the nodes' gateways
+    Tigerbeetle,
+}
+
+/// Flags of the load through clients. None has an environment variable, so that a cluster is never loaded by accident.
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Through clients")]
+#[command(group = ArgGroup::new("as_clients").args(["workload", "protocol", "addresses"]).multiple(true).conflicts_with_all(UNHEEDED).conflicts_with_all(OTHER_BENCHMARKS))]
+pub(crate) struct Clients {
+    /// Send this mix of requests through clients, as applications do [default: plain]
+    #[arg(long, value_enum)]
+    workload: Option<Workload>,
+
+    /// Send the load through clients of this kind [default: native]
+    #[arg(long, value_enum)]
+    protocol: Option<Protocol>,
+
+    /// Load the running cluster at these nodes instead of a temporary one. With --protocol tigerbeetle,
+    /// name all its gateways, or the replicas of a TigerBeetle
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', conflicts_with_all = OF_TEMPORARY)]
+    addresses: Vec<Place>,
+
+    /// Allow the benchmark to add accounts and transfers to that cluster, which can never be removed
+    #[arg(long, requires = "addresses")]
+    write_for_ever: bool,
+
+    /// Number of that cluster; --protocol tigerbeetle needs it [default: the cluster at the addresses]
+    #[arg(long, value_name = "ID", requires = "addresses", value_parser = parse_cluster)]
+    cluster: Option<u64>,
+
+    /// Connect to that cluster over TLS, with the client's certificate in this folder
+    #[arg(long, value_name = "DIR", requires = "addresses")]
+    certificate: Option<PathBuf>,
+
+    /// First of the ledgers to use there, one for each group. They must hold no accounts but the benchmark's
+    #[arg(long, value_name = "N", default_value_t = FIRST_LEDGER, requires = "addresses")]
+    first_ledger: u32,
+
+    /// Begin the load at this time, as in "2026-06-30 14:05", so that several machines load the cluster
+    /// together. It is UTC unless it names a zone
+    #[arg(long, value_name = "WHEN", requires = "addresses", conflicts_with = "repeats", value_parser = parse_moment)]
+    start_at: Option<Typed>,
+}
+
+impl Clients {
+    pub(super) const fn is_existing(&self) -> bool {
+        !self.addresses.is_empty()
+    }
+
+    /// Returns the load that the flags describe, or `None` for the load straight to the leaders.
+    pub(super) fn load(&self, has_random_ids: bool) -> Result<Option<ClientLoad>, Failure> {
+        if self.workload.is_none() && self.protocol.is_none() && !self.is_existing() {
+            return Ok(None);
+        }
+        let mut load = ClientLoad::default();
+        load.is_bank = self.workload == Some(Workload::Bank);
+        load.has_random_ids = has_random_ids;
+        load.uses_gateways = self.protocol == Some(Protocol::Tigerbeetle);
+        load.first_ledger = Some(self.first_ledger);
+        load.not_before_unix_ns = self.start_at.as_ref().map(start).transpose()?.unwrap_or(0);
+        load.existing = self
+            .is_existing()
+            .then(|| self.existing(load.uses_gateways))
+            .transpose()?;
+        Ok(Some(load))
+    }
+
+    fn existing(&self, uses_gateways: bool) -> Result<Existing, Failure> {
+        let refuse = |cause: &str, flag, fix: &str| {
+            Err(Failure::new(&usage::COMMAND_LINE, cause, flag).with_fix(vec![fix.to_owned()]))
+        };
+        if !self.write_for_ever {
+            let first = self.first_ledger;
+            let cause = format!(
+                "the benchmark would slow this cluster, and add accounts and transfers to its ledgers from {first} on; \
+                 they stay for ever, also in its backups, exports and stream of changes"
+            );
+            return refuse(
+                &cause,
+                "--addresses",
+                "if that is what you want, add  --write-for-ever",
+            );
+        }
+        match self.cluster {
+            _ if !uses_gateways => {
+                let nodes = Nodes::new(
+                    self.cluster,
+                    self.addresses.clone(),
+                    self.certificate.clone(),
+                );
+                nodes.discover(DISCOVERY_TIMEOUT).map(Existing::Nodes)
+            }
+            _ if self.certificate.is_some() => refuse(
+                "TigerBeetle's clients have no TLS",
+                "--certificate",
+                "run  quorate proxy  with the certificate, and give its addresses",
+            ),
+            None => refuse(
+                "TigerBeetle's protocol cannot ask for the cluster's number",
+                "--protocol",
+                "add  --cluster ID",
+            ),
+            Some(cluster) => Ok(Existing::Gateways(cluster, self.addresses.clone())),
+        }
+    }
+}
+
+/// Returns the wall-clock time of `--start-at`, which must lie within the next day.
+fn start(typed: &Typed) -> Result<u64, Failure> {
+    let (now, wrong) = (SystemClock.wall(), |cause| {
+        Failure::new(&usage::COMMAND_LINE, cause, "--start-at")
+    });
+    let start = typed.resolve(&TimeZone::UTC, now).map_err(wrong)?.first;
+    match (now..now + 86_400 * SECOND).contains(&start) {
+        true => Ok(start),
+        false => Err(wrong(format!(
+            "{} is not within the next day; it is {} now",
+            display_instant(start),
+            display_instant(now)
+        ))),
+    }
+}

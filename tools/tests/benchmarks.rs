@@ -1,0 +1,196 @@
+//! Tests the workloads, the sweep and the saved reports of `quorate bench`, on real nodes.
+
+use std::path::Path;
+use std::process::Output;
+
+use engine::LedgerClient;
+use ledger::account::Account;
+use ledger::filter::QueryFilter;
+use serde_json::Value;
+use zerocopy::FromZeros;
+
+use crate::processes::{CLUSTER, Nodes, PATIENCE, addresses_of, layout_of, output_of, quorate};
+
+const SMALL: &str = "--accounts 50 --warmup 0s --io threads";
+
+fn bench(folder: &Path, line: &str) -> Output {
+    let mut command = quorate(&["bench"]);
+    command.args(line.split_whitespace()).current_dir(folder);
+    output_of(command.env("QUORATE_BENCH_DIR", folder))
+}
+
+#[track_caller]
+fn report(folder: &Path, line: &str) -> Value {
+    let output = bench(folder, &format!("{line} --output json"));
+    assert!(output.status.success(), "{output:?}");
+    serde_json::from_slice(&output.stdout).expect("a document")
+}
+
+#[track_caller]
+fn refusal(folder: &Path, line: &str) -> String {
+    let output = bench(folder, line);
+    assert_eq!(output.status.code(), Some(2), "{output:?}");
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
+#[test]
+fn a_bank_is_verified_through_both_kinds_of_clients_and_every_core_has_its_threads() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    for protocol in ["native", "tigerbeetle"] {
+        let flags =
+            "--replicas 1 --cores 2 --clients 4 --batch 1000 --duration 2s --html bank.html";
+        let report = report(
+            base.path(),
+            &format!("{SMALL} {flags} --workload bank --protocol {protocol}"),
+        );
+        let details = &report["details"];
+        assert_eq!(report["passed"], true, "{report}");
+        assert!(report["correctness"]["verified"].as_u64() > report["claim"]["accepted"].as_u64());
+        assert!(
+            details["reads"]["client.statement"]["count"].as_u64() > Some(0),
+            "{details}"
+        );
+        assert!(details["projected_tx_per_s"].is_f64() && report["stalls"].is_array());
+        let threads = details["threads"].to_string();
+        assert!(
+            threads.contains("quorate-0") && threads.contains("quorate-1"),
+            "{threads}"
+        );
+        assert_eq!(
+            threads.contains("gateway-0") && threads.contains("gateway-1"),
+            protocol == "tigerbeetle",
+            "{threads}"
+        );
+        let page = std::fs::read_to_string(base.path().join("bank.html")).expect("it was written");
+        assert!(page.contains("<polyline") && page.contains("not measured"));
+    }
+}
+
+#[test]
+fn batches_fit_the_rate_and_few_samples_give_no_percentile() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let flags = format!("{SMALL} --replicas 1 --rate 2000 --duration 3s");
+    let fitted = report(base.path(), &format!("{flags} --hlog run.hlog"));
+    assert_eq!(fitted["claim"]["batch"], 2);
+    assert!(
+        fitted["latency"]["client_e2e"]["count"].as_u64() > Some(2_000),
+        "{fitted}"
+    );
+    let log = std::fs::read_to_string(base.path().join("run.hlog")).expect("it was written");
+    for tag in ["client.e2e", "client.lag", "client.outside"] {
+        assert_eq!(log.matches(&format!("Tag={tag},")).count(), 3, "{tag}");
+    }
+    // A second in which the machine stalls has no samples of the servers.
+    assert!(log.matches("Tag=persist,").count() > 1 && log.matches("Tag=hiccup,").count() > 1);
+    let output = bench(base.path(), &format!("{flags} --batch 200"));
+    let text = String::from_utf8_lossy(&output.stdout);
+    let row = text
+        .lines()
+        .find(|line| line.starts_with("  client.e2e  "))
+        .expect("a row");
+    assert_eq!(row.matches(" -").count(), 3, "{text}");
+    assert!(
+        !text.lines().next().expect("a headline").contains("p99"),
+        "{text}"
+    );
+}
+
+#[test]
+fn a_sweep_names_the_highest_rate_that_kept_its_goal() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let flags = "--replicas 1 --batch 1 --clients 32 --duration 300ms --sweep 1s --html sweep.html";
+    let sweep = report(base.path(), &format!("{SMALL} {flags}"));
+    let steps = sweep["steps"].as_array().expect("a list");
+    let kept = steps.iter().rfind(|step| step["missed"].is_null());
+    assert!(steps.len() >= 4 && sweep["passed"] == true, "{steps:?}");
+    assert_eq!(
+        kept.map_or(&Value::Null, |step| &step["offered_tx_per_s"]),
+        &sweep["best_tx_per_s"]
+    );
+    assert!(kept.is_none_or(|step| {
+        step["p99_ns"]
+            .as_u64()
+            .is_some_and(|p99| p99 <= 1_000_000_000)
+    }));
+    let page = std::fs::read_to_string(base.path().join("sweep.html")).expect("it was written");
+    assert!(page.contains("Latency against load"));
+}
+
+#[test]
+fn a_running_cluster_is_loaded_only_when_told_and_only_in_ledgers_of_the_benchmark() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let (folder, (layout, dirs)) = (base.path(), layout_of(base.path(), 2));
+    let _nodes = Nodes::start(&dirs, "threads", &[]);
+    let client = LedgerClient::new(layout.clone()).expect("a thread");
+    let created = client
+        .create_accounts(&[Account::new(1, 8, 1)])
+        .expect("room");
+    created.wait_for(PATIENCE).expect("an answer");
+    let target = format!(
+        "{SMALL} --addresses {} --cluster {CLUSTER} --duration 2s --workload bank",
+        addresses_of(&layout)
+    );
+    assert!(refusal(folder, &target).contains("--write-for-ever"));
+    let told = format!("{target} --write-for-ever --rate 500");
+    assert!(
+        refusal(folder, &format!("{told} --first-ledger 7")).contains("ledger 8 has the account 1")
+    );
+    assert!(
+        refusal(folder, &format!("{told} --start-at 2001-01-01"))
+            .contains("not within the next day")
+    );
+    let ledgers = || {
+        let filter = QueryFilter {
+            limit: 8_000.into(),
+            ..QueryFilter::new_zeroed()
+        };
+        let accounts = client
+            .query_accounts(&filter)
+            .and_then(|call| call.wait_for(PATIENCE));
+        let all = accounts
+            .expect("an answer")
+            .into_iter()
+            .map(|account| account.ledger.get());
+        Vec::from_iter(std::collections::BTreeSet::from_iter(all))
+    };
+    assert_eq!(ledgers(), [8]);
+
+    let start = engine::clock::SystemClock.wall() / 1_000_000_000 + 4;
+    let line = format!("{told} --start-at @{start}");
+    let reports = std::thread::scope(|scope| {
+        [(); 2]
+            .map(|()| scope.spawn(|| report(folder, &line)))
+            .map(|run| run.join().expect("it passes"))
+    });
+    assert_eq!(ledgers(), [8, 900_000, 900_001]);
+    assert!(
+        reports
+            .iter()
+            .all(|report| report["details"]["window_unix_ms"].as_u64() >= Some(1_000 * start - 1))
+    );
+    // PowerShell saves the output of a command in UTF-16.
+    let wide = format!("\u{feff}{:#}", reports[1]).replace('\n', "\r\n");
+    std::fs::write(
+        folder.join("b.json"),
+        Vec::from_iter(wide.encode_utf16().flat_map(u16::to_le_bytes)),
+    )
+    .expect("a file");
+    std::fs::write(folder.join("a.json"), reports[0].to_string()).expect("a file");
+    let merged = report(folder, "merge a.json b.json");
+    for path in ["/claim/accepted", "/latency/client_e2e/count"] {
+        let number = |report: &Value| {
+            report
+                .pointer(path)
+                .and_then(Value::as_u64)
+                .expect("a number")
+        };
+        assert_eq!(
+            number(&merged),
+            number(&reports[0]) + number(&reports[1]),
+            "{path}"
+        );
+    }
+    assert!(report(folder, "compare a.json b.json")["differ"].is_null());
+    assert!(refusal(folder, "merge a.json a.json").contains("count twice"));
+    assert!(refusal(folder, "compare a.json missing.json").contains("missing.json"));
+}

@@ -1,0 +1,82 @@
+//! Tests `quorate profile` and the slowest requests on a node under load.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::*;
+use crate::processes::{client, create_accounts};
+
+#[test]
+fn a_node_profiles_itself_while_it_pays_and_explains_its_slowest_requests() {
+    let base = tempfile::tempdir().expect("a temporary folder");
+    let layout = cluster(base.path(), 1, 1, 1);
+    let node = Node::start(base.path(), 1, "#more");
+    node.shows("/ready", &["200 OK"]);
+    let profile = |flags: &str| {
+        let mut command = quorate(&["profile", "--config", "node-1.toml"]);
+        run(command
+            .args(flags.split(' '))
+            .env_remove("QUORATE_ADMIN")
+            .current_dir(base.path()))
+    };
+    let read = |name| fs::read_to_string(base.path().join(name)).expect("it was written");
+    let (mut payer, is_done) = (client(&layout, 1), AtomicBool::new(false));
+    create_accounts(&mut payer);
+    let results = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            // Any failed payment fails the test.
+            (0..)
+                .take_while(|_| !is_done.load(Ordering::Relaxed))
+                .for_each(|nth| pay(&mut payer, nth));
+        });
+        let results = [
+            "--duration 2s --out cpu.folded",
+            "--duration 1s",
+            "--slow-requests",
+        ]
+        .map(profile);
+        is_done.store(true, Ordering::Relaxed);
+        results
+    });
+    assert!(
+        results.iter().all(|(code, _)| *code == Some(0)),
+        "{results:?}"
+    );
+    let is_of_core = |line: &str| line.starts_with("quorate-0;") && line.contains("shard::");
+    assert!(
+        read("cpu.folded").lines().any(is_of_core),
+        "{}",
+        read("cpu.folded")
+    );
+    assert!(read("quorate-profile.svg").contains("quorate-0: "));
+
+    let trace: Value = serde_json::from_str(&read("quorate-trace.json")).expect("a document");
+    let events = trace["traceEvents"].as_array().expect("a list");
+    let write = events
+        .iter()
+        .find(|event| event["name"] == "create_transfers")
+        .expect("a write");
+    let of_track = |track: u32| {
+        let own = events
+            .iter()
+            .filter(move |event| event["pid"] == write["pid"] && event["tid"] == track);
+        own.filter_map(|event| event["dur"].as_f64()).sum::<f64>()
+    };
+    let took = write["dur"].as_f64().expect("a time");
+    assert!(
+        (of_track(1) - 2.0 * took).abs() < 0.01 * took,
+        "the stages add up to the request"
+    );
+    assert!(of_track(2) > 0.0 && of_track(2) <= 1.001 * took);
+    node.shows(
+        "/latency",
+        &["slowest requests", "create_transfers", "applying"],
+    );
+
+    node.shows("/profile?seconds=121", &["400", "1 to 120"]);
+    assert_eq!(profile("--out missing/cpu.svg").0, Some(2));
+    fs::write(base.path().join("token"), "sixteen-letters-or-more").expect("a file");
+    node.reload("#more", "admin_token_file = 'token'\nslow_requests = 0");
+    node.shows("/trace", &["401"]);
+    node.shows("/profile", &["401"]);
+    until_has(&["with 0 requests"], || profile("--slow-requests").1);
+}
