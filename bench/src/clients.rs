@@ -59,6 +59,47 @@ pub enum Existing {
     Gateways(u64, Vec<Place>),
 }
 
+impl Existing {
+    /// Opens the sessions. A target that is reached through gateways has 0 cores and groups, for unknown.
+    fn connect(&self, options: &Options) -> Result<(Target, Vec<Session>), BenchError> {
+        let node = |id, base| Node {
+            id,
+            base,
+            pid: None,
+        };
+        match self {
+            Self::Nodes(discovery) => {
+                let layout = discovery.layout();
+                let nodes = layout.nodes.iter().map(|one| node(one.id, one.address));
+                let target = Target {
+                    cluster: layout.cluster,
+                    nodes: nodes.collect(),
+                    cores: layout.cores.into(),
+                    groups: layout.groups as u32,
+                };
+                let sessions = native(options, || LedgerClient::discovered(discovery.clone()))?;
+                Ok((target, sessions))
+            }
+            Self::Gateways(cluster, places) => {
+                let resolve = |place: &Place| {
+                    let first = place.resolve().ok().and_then(|all| all.first().copied());
+                    first.ok_or_else(|| failed(format!("the host of {place} is unknown")))
+                };
+                let addresses: Vec<SocketAddr> =
+                    places.iter().map(resolve).collect::<Result<_, _>>()?;
+                let nodes = (1..).zip(&addresses).map(|(id, base)| node(id, *base));
+                let target = Target {
+                    cluster: *cluster,
+                    nodes: nodes.collect(),
+                    cores: 0,
+                    groups: 0,
+                };
+                Ok((target, Session::at_gateways(*cluster, &addresses, options)?))
+            }
+        }
+    }
+}
+
 /// The choice of a load that is sent as applications do. The default is plain transfers through the ledger
 /// client, on a temporary cluster.
 #[derive(Clone, Debug, Default)]
@@ -150,52 +191,9 @@ pub(crate) fn measure_existing(
     options: &Options,
     progress: &mut dyn Progress,
 ) -> Result<Measured, BenchError> {
-    let node = |id, base| Node {
-        id,
-        base,
-        pid: None,
-    };
-    let (target, sessions, is_secured) =
-        match load.existing.as_ref().expect("the caller has checked it") {
-            Existing::Nodes(discovery) => {
-                let layout = discovery.layout();
-                let target = Target {
-                    cluster: layout.cluster,
-                    nodes: layout
-                        .nodes
-                        .iter()
-                        .map(|one| node(one.id, one.address))
-                        .collect(),
-                    cores: layout.cores.into(),
-                    groups: layout.groups as u32,
-                };
-                let sessions = native(options, || LedgerClient::discovered(discovery.clone()))?;
-                (target, sessions, discovery.caller().is_some())
-            }
-            Existing::Gateways(cluster, places) => {
-                let resolve = |place: &Place| {
-                    let first = place.resolve().ok().and_then(|all| all.first().copied());
-                    first.ok_or_else(|| failed(format!("the host of {place} is unknown")))
-                };
-                let addresses: Vec<SocketAddr> =
-                    places.iter().map(resolve).collect::<Result<_, _>>()?;
-                let nodes = (1..)
-                    .zip(&addresses)
-                    .map(|(id, base)| node(id, *base))
-                    .collect();
-                let target = Target {
-                    cluster: *cluster,
-                    nodes,
-                    cores: 0,
-                    groups: 0,
-                };
-                (
-                    target,
-                    Session::at_gateways(*cluster, &addresses, options)?,
-                    false,
-                )
-            }
-        };
+    let existing = load.existing.as_ref().expect("the caller has checked it");
+    let (target, sessions) = existing.connect(options)?;
+    let is_secured = matches!(existing, Existing::Nodes(found) if found.caller().is_some());
     let (mut observers, clock) = (Observers::new(&target), Clock::start());
     // Neither a client's certificate nor TigerBeetle's protocol lets anybody read a server's counters.
     observers.sight = if is_secured || target.cores == 0 {
@@ -271,15 +269,8 @@ fn measure(
         clock.started_unix_ms() << 16 | chance >> 48,
     )?;
     books::open(&mut sessions[0], mix, progress)?;
-    let schedule = |rate| {
-        Schedule::new(
-            options.seed ^ chance,
-            0,
-            1,
-            options.arrival,
-            rate / f64::from(options.batch),
-        )
-    };
+    let (seed, batch) = (options.seed ^ chance, f64::from(options.batch));
+    let schedule = |rate| Schedule::new(seed, 0, 1, options.arrival, rate / batch);
     let (schedule, requests) = (
         options.rate.map(schedule).map(Mutex::new),
         AtomicU64::new(0),

@@ -227,18 +227,20 @@ fn whole(
         }
         Ok(measured)
     });
-    let measured = match measured {
-        // The replicas' own messages often contain the cause.
-        Err(
-            error @ (BenchError::Late { .. }
-            | BenchError::Connection { .. }
-            | BenchError::Protocol { .. }),
-        ) => return Err(error.with_stderr(cluster.stderr())),
-        measured => measured?,
-    };
+    let measured = measured.map_err(|error| with_replicas_messages(error, &cluster))?;
     scraper.map(Scraper::finish).transpose()?;
     cluster.stop()?;
     Ok(measured)
+}
+
+/// Adds what the replicas have printed to an error whose cause it often contains.
+fn with_replicas_messages(error: BenchError, cluster: &Cluster) -> BenchError {
+    match error {
+        BenchError::Late { .. } | BenchError::Connection { .. } | BenchError::Protocol { .. } => {
+            error.with_stderr(cluster.stderr())
+        }
+        other => other,
+    }
 }
 
 /// Runs the benchmark on replicas that are already running, and leaves them running. They must have

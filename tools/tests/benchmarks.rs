@@ -168,6 +168,11 @@ fn a_running_cluster_is_loaded_only_when_told_and_only_in_ledgers_of_the_benchma
             .iter()
             .all(|report| report["details"]["window_unix_ms"].as_u64() >= Some(1_000 * start - 1))
     );
+    merge_and_compare(folder, &reports);
+}
+
+/// Checks that the saved reports of two simultaneous runs add up, and that one run each proves no difference.
+fn merge_and_compare(folder: &Path, reports: &[Value; 2]) {
     // PowerShell saves the output of a command in UTF-16.
     let wide = format!("\u{feff}{:#}", reports[1]).replace('\n', "\r\n");
     std::fs::write(

@@ -7,6 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use hdrhistogram::Histogram;
+
 use super::{Claim, Latency, Run, SECONDS_MAX, SavedReport, encode};
 use crate::details::{Details, RunFigures};
 use crate::render::{percentiles, percentiles_heading};
@@ -29,23 +31,9 @@ pub fn merge(reports: &[(String, SavedReport)]) -> Result<SavedReport, String> {
     let mut all = Vec::from_iter(reports.iter().map(|(_, report)| report));
     all.sort_by_key(|report| report.details.window_unix_ms);
     let (seconds, tx_by_second) = timeline(&all)?;
-    let mut histograms = BTreeMap::new();
-    for (name, histogram) in all.iter().flat_map(|report| report.histograms()) {
-        let sum = histograms.entry(name).or_insert_with(latencies);
-        sum.add(histogram)
-            .expect("all histograms have the same bounds");
-    }
-    // Each run counts by the part of the time that it covers.
-    let over_time = |rate: fn(&Claim) -> Option<f64>| {
-        let parts = all
-            .iter()
-            .map(|report| Some(rate(&report.claim)? * report.run.duration_s / seconds));
-        parts.sum::<Option<f64>>()
-    };
-    let (tx_per_s, offered) = (
-        over_time(|claim| Some(claim.tx_per_s)).unwrap_or(0.0),
-        over_time(|claim| claim.offered_tx_per_s),
-    );
+    let histograms = sum_histograms(&all);
+    let claim = merge_claims(&all, seconds, tx_by_second);
+    let (tx_per_s, offered) = (claim.tx_per_s, claim.offered_tx_per_s);
     let at_once = all.iter().map(|report| report.run.duration_s).sum::<f64>() / seconds;
     let client_e2e = histograms
         .get(CLIENT_E2E)
@@ -78,15 +66,7 @@ pub fn merge(reports: &[(String, SavedReport)]) -> Result<SavedReport, String> {
             id: Vec::from_iter(ids).join(","),
             duration_s: seconds,
         },
-        claim: Claim {
-            tx_per_s,
-            offered_tx_per_s: offered,
-            accepted: all
-                .iter()
-                .fold(0, |sum, report| report.claim.accepted.saturating_add(sum)),
-            tx_by_second,
-            batch: first.claim.batch,
-        },
+        claim,
         latency: Latency {
             valid: why_not.is_none(),
             why_not,
@@ -109,6 +89,34 @@ pub fn merge(reports: &[(String, SavedReport)]) -> Result<SavedReport, String> {
         },
         ..first.clone()
     })
+}
+
+fn sum_histograms<'a>(reports: &[&'a SavedReport]) -> BTreeMap<&'a str, Histogram<u64>> {
+    let mut sums = BTreeMap::new();
+    for (name, histogram) in reports.iter().flat_map(|report| report.histograms()) {
+        let sum = sums.entry(name).or_insert_with(latencies);
+        sum.add(histogram)
+            .expect("all histograms have the same bounds");
+    }
+    sums
+}
+
+/// Returns the claim of reports that cover `seconds` together. Each counts by the part that it covers.
+fn merge_claims(reports: &[&SavedReport], seconds: f64, tx_by_second: Vec<u64>) -> Claim {
+    let over_time = |rate: fn(&Claim) -> Option<f64>| {
+        let parts = reports
+            .iter()
+            .map(|report| Some(rate(&report.claim)? * report.run.duration_s / seconds));
+        parts.sum::<Option<f64>>()
+    };
+    let accepted = reports.iter().map(|report| report.claim.accepted);
+    Claim {
+        tx_per_s: over_time(|claim| Some(claim.tx_per_s)).unwrap_or(0.0),
+        offered_tx_per_s: over_time(|claim| claim.offered_tx_per_s),
+        accepted: accepted.fold(0, u64::saturating_add),
+        tx_by_second,
+        batch: reports[0].claim.batch,
+    }
 }
 
 /// Returns the first report, if all have histograms and the same conditions, and none has a run of another.

@@ -98,9 +98,7 @@ impl NodeBuilder {
     ) -> Result<Node, EngineError> {
         let all = self.with_cold_keys()?;
         let (dir, options, monitor) = (&all.dir, &all.options, all.monitor.as_ref());
-        let location = all.location;
         let (security, cold_keys, old_history) = (all.security, all.cold_keys, all.old_history);
-        let (addresses, losses, backup) = (all.addresses, all.losses, all.backup);
         let failed = |source| EngineError::Start { core: 0, source };
         let writer = NoticeWriter::start_for(monitor.map(Monitor::on_event)).map_err(failed)?;
         let notices = writer.notices();
@@ -127,10 +125,10 @@ impl NodeBuilder {
         let start = Start {
             dir,
             options,
-            addresses,
+            addresses: all.addresses,
             security,
             counters: Arc::clone(&counters),
-            backup,
+            backup: all.backup,
             stale_reads_ms: all.stale_reads_ms,
             writer,
         };
@@ -140,7 +138,7 @@ impl NodeBuilder {
             old_bytes_max: old_history.disk_bytes_max,
             keys: keys.clone(),
             encryption: encryption.clone(),
-            location: location.clone(),
+            location: all.location.clone(),
             node: folder.node(),
             core,
             layout: folder.layout().clone(),
@@ -150,7 +148,7 @@ impl NodeBuilder {
             level: folder.level,
             addresses: addresses.clone(),
             options: options.clone(),
-            losses: losses.clone(),
+            losses: all.losses.clone(),
             path: folder.core_dir(core),
             machine: machine.clone(),
             reception: reception.clone(),

@@ -72,11 +72,9 @@ pub fn take(time: Duration) -> io::Result<String> {
 /// Returns the id and the name of each thread of this process.
 fn threads() -> io::Result<Vec<(i32, String)>> {
     let thread = |entry: fs::DirEntry| {
-        let name = fs::read_to_string(entry.path().join("comm")).ok()?;
-        Some((
-            entry.file_name().to_str()?.parse().ok()?,
-            frame(name.trim_end()),
-        ))
+        let id = entry.file_name().to_str()?.parse().ok()?;
+        let name = fs::read_to_string(format!("/proc/self/task/{id}/comm")).ok()?;
+        Some((id, frame(name.trim_end())))
     };
     Ok(fs::read_dir("/proc/self/task")?
         .flatten()

@@ -6,8 +6,8 @@
 
 use engine::clock::SystemClock;
 use engine::gateway::once::LEDGER_ONCE;
+use engine::ledger::operations::Operation;
 use engine::monitor::slow::{ACTIVITIES, SlowRequest};
-use ledger::operations::Operation;
 use serde_json::{Map, Value, json};
 
 use crate::words::{display_nanos, timestamp};

@@ -49,7 +49,23 @@ fn a_node_profiles_itself_while_it_pays_and_explains_its_slowest_requests() {
     );
     assert!(read("quorate-profile.svg").contains("quorate-0: "));
 
-    let trace: Value = serde_json::from_str(&read("quorate-trace.json")).expect("a document");
+    check_times_of_a_write(&read("quorate-trace.json"));
+    node.shows(
+        "/latency",
+        &["slowest requests", "create_transfers", "applying"],
+    );
+
+    node.shows("/profile?seconds=121", &["400", "1 to 120"]);
+    assert_eq!(profile("--out missing/cpu.svg").0, Some(2));
+    fs::write(base.path().join("token"), "sixteen-letters-or-more").expect("a file");
+    node.reload("#more", "admin_token_file = 'token'\nslow_requests = 0");
+    node.shows("/trace", &["401"]);
+    node.shows("/profile", &["401"]);
+    until_has(&["with 0 requests"], || profile("--slow-requests").1);
+}
+
+fn check_times_of_a_write(trace: &str) {
+    let trace: Value = serde_json::from_str(trace).expect("a document");
     let events = trace["traceEvents"].as_array().expect("a list");
     let write = events
         .iter()
@@ -67,16 +83,4 @@ fn a_node_profiles_itself_while_it_pays_and_explains_its_slowest_requests() {
         "the stages add up to the request"
     );
     assert!(of_track(2) > 0.0 && of_track(2) <= 1.001 * took);
-    node.shows(
-        "/latency",
-        &["slowest requests", "create_transfers", "applying"],
-    );
-
-    node.shows("/profile?seconds=121", &["400", "1 to 120"]);
-    assert_eq!(profile("--out missing/cpu.svg").0, Some(2));
-    fs::write(base.path().join("token"), "sixteen-letters-or-more").expect("a file");
-    node.reload("#more", "admin_token_file = 'token'\nslow_requests = 0");
-    node.shows("/trace", &["401"]);
-    node.shows("/profile", &["401"]);
-    until_has(&["with 0 requests"], || profile("--slow-requests").1);
 }
