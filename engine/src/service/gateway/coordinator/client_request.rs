@@ -335,7 +335,10 @@ impl Coordinator {
             };
             body.slice(..results.len())
         } else {
-            in_flight.index = in_flight.index.max(head.index);
+            // A repeated request gets the same reply from a thread that must first check the session.
+            if !matches!(in_flight.phase, Phase::Session) {
+                in_flight.index = in_flight.index.max(head.index);
+            }
             body
         };
         self.keep_answer(id, part, answer, now, out);
