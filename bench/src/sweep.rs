@@ -1,7 +1,7 @@
 //! Searches for the highest rate at which the 99th percentile of the latency stays within a goal.
 //!
-//! A closed loop first finds the capacity. Open loops then offer rising parts of it until one misses the
-//! goal, and three more halve the gap between that rate and the last one that kept it.
+//! A closed loop first finds the capacity. Open loops then offer rising parts of it until two in a row miss
+//! the goal, because one may just have met a stall. Three more halve the gap above the highest that kept it.
 
 use std::fmt;
 use std::time::Duration;
@@ -147,12 +147,15 @@ fn search(
     mut keeps: impl FnMut(f64) -> Result<bool, BenchError>,
 ) -> Result<Option<f64>, BenchError> {
     let (mut best, whole) = (None, |rate: f64| rate.round().max(1.0));
+    let mut lowest_missed = None;
     for rate in PARTS.map(|part| whole(part * capacity)) {
-        if keeps(rate)? {
-            best = Some(rate);
-            continue;
+        match (keeps(rate)?, lowest_missed) {
+            (true, _) => (best, lowest_missed) = (Some(rate), None),
+            (false, None) => lowest_missed = Some(rate),
+            (false, Some(_)) => break,
         }
-        let mut missed = rate;
+    }
+    if let Some(mut missed) = lowest_missed {
         for _ in 0..HALVINGS {
             let rate = whole(f64::midpoint(best.unwrap_or(0.0), missed));
             match keeps(rate)? {
@@ -160,7 +163,6 @@ fn search(
                 false => missed = rate,
             }
         }
-        break;
     }
     Ok(best)
 }
@@ -233,4 +235,10 @@ fn the_search_ends_just_below_the_highest_rate_that_keeps_the_goal() {
             "{limit}"
         );
     }
+}
+
+#[test]
+fn one_stalled_step_does_not_end_the_search() {
+    let keeps = |rate: f64| Ok(rate <= 610.0 && rate > 100.0);
+    assert_eq!(search(1_000.0, keeps).unwrap(), Some(600.0));
 }
