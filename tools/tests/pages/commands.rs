@@ -29,7 +29,11 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("runuser", ".ci/packages"),
     ("systemctl enable", ".ci/packages"),
 ];
-const MEASUREMENTS: [&str; 2] = ["docs/benchmarks.md", "docs/performance.md"];
+const MEASUREMENTS: [&str; 3] = [
+    "docs/benchmarks.md",
+    "docs/measurements.md",
+    "docs/performance.md",
+];
 /// The page whose sections are run one by one, because each begins with another disaster.
 const DISASTERS: &str = "docs/disasters.md";
 const ALONE: [&str; 4] = ["unshare", "--user", "--map-root-user", "--net"];
@@ -248,7 +252,8 @@ fn measurements_have_flags_that_exist() {
     pages.retain(|page| MEASUREMENTS.contains(&page.name.as_str()));
     for line in pages.iter().flat_map(lines) {
         if let Some(words) = line.strip_prefix("quorate ") {
-            let arguments: Vec<&str> = words.split(' ').chain(["--help"]).collect();
+            let words = words.split(' ').take_while(|word| *word != ">");
+            let arguments: Vec<&str> = words.chain(["--help"]).collect();
             check(&line, &quorate(&arguments));
         }
     }
