@@ -65,12 +65,7 @@ impl Measured {
 
     /// Returns the increase of a counter during the measured window, summed over all nodes.
     fn grown(&self, counter: impl Fn(&NodeSnapshot) -> Option<u64>) -> Option<u64> {
-        let nodes = self
-            .loaded
-            .opened
-            .nodes
-            .iter()
-            .zip(&self.loaded.closed.nodes);
+        let nodes = self.loaded.nodes_before_and_after();
         nodes
             .map(|(before, after)| grown(counter(before), counter(after)))
             .sum()
@@ -79,14 +74,7 @@ impl Measured {
     /// Returns a sentence for each core that stalled in the measured window, or `None` if no core
     /// reports its turns.
     fn stalls(&self) -> Option<Vec<String>> {
-        let (mut stalls, both) = (
-            None,
-            self.loaded
-                .opened
-                .nodes
-                .iter()
-                .zip(&self.loaded.closed.nodes),
-        );
+        let (mut stalls, both) = (None, self.loaded.nodes_before_and_after());
         for ((before, after), node) in both.zip(&self.target.nodes) {
             for (core, turns) in before.long_turns.iter().zip(&after.long_turns).enumerate() {
                 let (before, Some(after)) = turns else {

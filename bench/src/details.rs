@@ -168,12 +168,7 @@ impl Details {
 }
 
 fn threads(measured: &Measured) -> Vec<ThreadCpu> {
-    let nodes = measured
-        .loaded
-        .opened
-        .nodes
-        .iter()
-        .zip(&measured.loaded.closed.nodes);
+    let nodes = measured.loaded.nodes_before_and_after();
     let mut all = Vec::new();
     for ((before, after), node) in nodes.zip(&measured.target.nodes) {
         let earlier = |id| before.threads.get(id).map_or(0, |(_, nanos)| *nanos);

@@ -27,13 +27,14 @@ const MISSING_MAX: usize = 8;
 /// A callback that checks the processes of a run in the given phase. An error ends the run.
 pub(crate) type Watch<'a> = &'a mut dyn FnMut(Phase) -> Result<(), BenchError>;
 
-/// Whether a run reads the servers' counters.
+/// Determines if a run fetches metrics from the servers, and what happens when one does not answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sight {
-    /// A server that does not answer ends the run.
+    /// The run fetches the metrics, and fails if a server does not answer.
     Needed,
-    /// The run goes on without the counters once a server has not answered.
+    /// The run fetches the metrics until a server does not answer, and then continues without them.
     Optional,
+    /// The run fetches no metrics, because its protocol or its certificate does not allow that.
     None,
 }
 

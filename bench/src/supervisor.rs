@@ -12,7 +12,7 @@ use crate::options::Options;
 use crate::progress::{Phase, Progress};
 use crate::seconds::Seconds;
 use crate::setup::{Observers, Watch};
-use crate::snapshot::Snapshot;
+use crate::snapshot::{NodeSnapshot, Snapshot};
 use crate::stages::{HICCUP, latencies};
 use crate::tally::{SECOND_NS, Tally, Timeline};
 use crate::task::{Done, Signals};
@@ -73,6 +73,15 @@ pub(crate) struct Loaded {
     pub(crate) hiccup: Histogram<u64>,
     /// All latencies by the second. It is empty unless an interval log was requested.
     pub(crate) seconds: Seconds,
+}
+
+impl Loaded {
+    /// Returns each node's counters at the start and at the end of the measured window.
+    pub(crate) fn nodes_before_and_after(
+        &self,
+    ) -> impl Iterator<Item = (&NodeSnapshot, &NodeSnapshot)> {
+        self.opened.nodes.iter().zip(&self.closed.nodes)
+    }
 }
 
 /// The measurements that the main thread takes.

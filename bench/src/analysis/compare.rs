@@ -53,7 +53,7 @@ pub struct Difference {
     pub medians: [f64; 2],
     /// The change from the first median to the second, in percent.
     pub change_pct: f64,
-    /// How the second report compares: `better`, `worse`, `within noise` or `too few runs`.
+    /// The verdict on the second report, which is `better`, `worse`, `within noise` or `too few runs`.
     pub verdict: &'static str,
 }
 

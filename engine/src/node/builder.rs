@@ -102,7 +102,7 @@ impl NodeBuilder {
         let failed = |source| EngineError::Start { core: 0, source };
         let writer = NoticeWriter::start_for(monitor.map(Monitor::on_event)).map_err(failed)?;
         let notices = writer.notices();
-        // A thread that a core started would inherit the core's processor, so its helpers start here.
+        // Helper threads start here, because a thread spawned by a core would inherit that core's CPU affinity.
         let layout = Folder::peek(dir, options.cluster)?;
         let archive_threads =
             (0..layout.cores).map(|core| ArchiveThread::of_core(core, slice::ask));

@@ -64,7 +64,7 @@ impl Activity {
     }
 }
 
-/// A period on the core's monotonic clock, and what happened in it.
+/// A stage or an activity, with its start and end times on the core's monotonic clock.
 pub type Span<T> = (T, Time, Time);
 
 /// A request that has been answered.
@@ -122,7 +122,7 @@ pub struct SlowRequest {
     pub activity_ns: [u64; ACTIVITIES.len()],
     /// The longest of these activities, in order of time.
     pub activities: Vec<Span<Activity>>,
-    /// The nanoseconds at the request's beginning for which the core's turns were forgotten.
+    /// The nanoseconds at the start of the request that precede the oldest turn still on record.
     pub unrecorded_ns: u64,
 }
 
