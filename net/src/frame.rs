@@ -162,7 +162,7 @@ impl FrameError {
     ];
 
     /// Returns the error's number, which GOODBYE frames and counters use. It is the error's
-    /// position in the list in `docs/formats-net.md`.
+    /// position in the list in `docs/internals/formats-net.md`.
     pub const fn number(self) -> u16 {
         match self {
             FrameError::NotAFrame => 1,

@@ -26,7 +26,7 @@
 //! - Every queue and buffer is bounded (see `limits`). At a limit, the crate returns `Busy`, stops
 //!   reading, or refuses a connection with a reason.
 //!
-//! `docs/formats-net.md` describes the wire format.
+//! `docs/internals/formats-net.md` describes the wire format.
 
 pub mod checksum;
 pub mod client;

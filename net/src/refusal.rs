@@ -61,7 +61,7 @@ pub enum Refusal {
     TooManyConnections(u64),
     /// (9) The received bytes are not a valid frame, or the frame is not allowed here. The detail
     /// is a `FrameError::number`, or 0 for an unexpected kind or an invalid head.
-    #[error("a frame was malformed (check {0} in docs/formats-net.md)")]
+    #[error("a frame was malformed (check {0} in docs/internals/formats-net.md)")]
     Malformed(u64),
     /// (10) The handshake or a frame was not finished in time, or nothing was read for too long.
     #[error("the connection timed out during the handshake or a frame, or stopped reading")]

@@ -16,7 +16,7 @@
 //! - The protocol has no authentication and no encryption, so by default a node serves it only on
 //!   the loopback interface.
 //!
-//! `docs/formats-tigerbeetle.md` describes the wire format.
+//! `docs/internals/formats-tigerbeetle.md` describes the wire format.
 
 pub mod batches;
 pub mod checksum;

@@ -1,5 +1,5 @@
 //! Tests that the code writes and reads exactly the bytes of the worked examples of
-//! `docs/formats-net.md`.
+//! `docs/internals/formats-net.md`.
 //!
 //! A failure here means that the protocol has changed.
 

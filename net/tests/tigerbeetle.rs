@@ -220,7 +220,7 @@ proptest! {
     }
 }
 
-/// The code must write and read exactly the bytes of the example of `docs/formats-tigerbeetle.md`.
+/// The code must write and read exactly the bytes of the example of `docs/internals/formats-tigerbeetle.md`.
 #[test]
 fn the_document_shows_these_bytes() {
     let text = include_str!("vectors/tigerbeetle.txt");
@@ -251,7 +251,7 @@ fn the_document_shows_these_bytes() {
     let mut bytes = message.encode(&envelope(0), &body).to_vec();
     bytes.extend_from_slice(&body);
     let written: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    assert_eq!(shown, written, "docs/formats-tigerbeetle.md");
+    assert_eq!(shown, written, "docs/internals/formats-tigerbeetle.md");
     let mut reader = Reader::default();
     let space = reader.space();
     space[..bytes.len()].copy_from_slice(&bytes);

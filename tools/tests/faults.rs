@@ -1,4 +1,4 @@
-//! Runs a short version of the fault-injection program `faults` (see docs/simulation.md). Each
+//! Runs a short version of the fault-injection program `faults` (see docs/internals/simulation.md). Each
 //! fault, and three of the operator procedures, is applied once to real processes.
 
 use std::path::Path;

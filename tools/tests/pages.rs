@@ -164,7 +164,7 @@ fn flags_named_in_prose_exist() {
     ];
     let flags_of = |verb: &str| flags(&Vec::from_iter(verb.split(' ')));
     let known: BTreeSet<String> = verbs.into_iter().flat_map(flags_of).collect();
-    let others = ["docs/simulation.md", "CONTRIBUTING.md"];
+    let others = ["docs/internals/simulation.md", "CONTRIBUTING.md"];
     for page in pages() {
         let code = page.code().into_iter();
         for flag in code.filter(|code| code.starts_with("--") && code.len() > 2) {

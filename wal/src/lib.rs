@@ -13,7 +13,7 @@
 //! |---|---|
 //! | `limits` | all limits, and the relations between them |
 //! | `identity` | the log's identity, and the seeds that bind checksums to a location |
-//! | `record`, `block`, `segment` | the three formats, which docs/formats.md also describes |
+//! | `record`, `block`, `segment` | the three formats, which docs/internals/formats.md also describes |
 //! | `index` | the positions of each group's live records |
 //! | `space` | tracks which segments are used, retired, free or being created |
 //! | `wal` | append, submit and poll |

@@ -1,6 +1,6 @@
 //! Corrupts the log of a stopped node, at offsets that `wal::inspect` reports.
 //!
-//! docs/formats.md describes the layout of the log.
+//! docs/internals/formats.md describes the layout of the log.
 
 use crate::faults::dice::Dice;
 use crate::faults::trouble::Trouble;
@@ -183,7 +183,7 @@ impl Log {
     }
 }
 
-/// Returns the size of an entry's payload before packing. docs/formats-shard.md describes the
+/// Returns the size of an entry's payload before packing. docs/internals/formats-shard.md describes the
 /// layout of the head and of packed rows.
 fn sent_bytes(head: &[u8], payload: &[u8]) -> u64 {
     const PACKING: usize = 42;

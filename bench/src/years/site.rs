@@ -234,7 +234,7 @@ impl Site {
     }
 
     /// Deletes most of the old history from a store in a folder, so that a small disk holds a long
-    /// run. The checks ask only for rows that are kept. The names are those of `docs/formats-backup.md`.
+    /// run. The checks ask only for rows that are kept. The names are those of `docs/internals/formats-backup.md`.
     pub(super) fn forget(&self) {
         let Location::Folder(store) = &self.store.location else {
             return;

@@ -1,4 +1,4 @@
-//! The identity of a store, which says whose history it holds (docs/formats-cold.md).
+//! The identity of a store, which says whose history it holds (docs/internals/formats-cold.md).
 //!
 //! The object `owner` has only a cluster's number, which a cluster that is formatted again has too.
 //! From level 6 on, the object `identity` adds the *origin* of the history and a number for the store

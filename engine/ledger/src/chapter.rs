@@ -3,7 +3,7 @@
 //! A tier-0 chapter holds a fixed number of finished rows and their indexes. Every 32 chapters of
 //! one tier are followed by a chapter of the next tier, which holds only an index over all their
 //! rows, so that a search has few indexes to consult. There are two such upper tiers.
-//! `docs/formats-ledger.md` specifies the format.
+//! `docs/internals/formats-ledger.md` specifies the format.
 //!
 //! ```text
 //! rows               128-byte rows, packed                          tier 0 only

@@ -134,7 +134,7 @@ impl<'a> QuerySlice<'a> {
 /// A deterministic state machine, whose state after an entry depends only on the log up to that
 /// entry.
 ///
-/// Two replicas at the same index must have the same digest (see `docs/architecture.md`). An
+/// Two replicas at the same index must have the same digest (see `docs/internals/architecture.md`). An
 /// implementation must therefore not use clocks, random numbers, floating-point arithmetic or the
 /// iteration order of hash maps.
 pub trait StateMachine {

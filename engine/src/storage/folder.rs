@@ -668,10 +668,10 @@ mod tests {
         }
     }
 
-    /// The worked example of docs/formats-folder.md is what `format` writes.
+    /// The worked example of docs/internals/formats-folder.md is what `format` writes.
     #[test]
     fn the_documented_example_is_true() {
-        let document = include_str!("../../../docs/formats-folder.md");
+        let document = include_str!("../../../docs/internals/formats-folder.md");
         let text = super::describe(&options().layout, 2, options().layout.nodes.len(), None);
         assert!(
             document.contains(&format!("```toml\n{text}```\n")),

@@ -31,7 +31,7 @@
 //! - The code under test is the production code. Only its I/O interfaces are simulated.
 //! - The same seed and the same binary give the same run, event for event.
 //!
-//! `docs/simulation.md` explains how to use the simulator.
+//! `docs/internals/simulation.md` explains how to use the simulator.
 
 pub mod actions;
 pub mod arguments;

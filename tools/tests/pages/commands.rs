@@ -31,7 +31,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
 ];
 const MEASUREMENTS: [&str; 3] = [
     "docs/benchmarks.md",
-    "docs/measurements.md",
+    "docs/internals/measurements.md",
     "docs/performance.md",
 ];
 /// The page whose sections are run one by one, because each begins with another disaster.

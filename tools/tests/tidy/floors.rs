@@ -23,7 +23,7 @@ const BELOW_THE_ENGINE: [&str; 10] = [
     "engine/backup",
 ];
 
-/// Each member of the workspace, with the crates that it may import (docs/architecture.md,
+/// Each member of the workspace, with the crates that it may import (docs/internals/architecture.md,
 /// "Crates").
 const PLAN: [(&str, &[&str]); 22] = [
     ("wal", &[]),

@@ -1,9 +1,9 @@
-//! Checks that every relative link in a Markdown file has a target, and that docs/architecture.md
+//! Checks that every relative link in a Markdown file has a target, and that docs/internals/architecture.md
 //! names every crate.
 
 use super::tree::{Finding, Tree};
 
-const PLAN: &str = "docs/architecture.md";
+const PLAN: &str = "docs/internals/architecture.md";
 
 pub(crate) fn check(tree: &Tree) -> Vec<Finding> {
     let documents = tree

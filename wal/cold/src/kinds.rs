@@ -1,6 +1,6 @@
 //! The table of all kinds of objects in a store, from which their names and their treatment follow.
 //!
-//! A new kind needs a row here and in docs/formats-backup.md, because [`Enforced`] lets a node
+//! A new kind needs a row here and in docs/internals/formats-backup.md, because [`Enforced`] lets a node
 //! create nothing else. The rotation of keys, the locks and the protection from deletion then cover
 //! it without further code.
 

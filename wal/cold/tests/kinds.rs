@@ -48,7 +48,7 @@ fn example(kind: Kind) -> String {
 
 #[test]
 fn the_manual_has_the_same_table() {
-    let page = include_str!("../../../docs/formats-backup.md");
+    let page = include_str!("../../../docs/internals/formats-backup.md");
     let lines = page.lines().skip_while(|line| !line.starts_with("| kind"));
     let lines = lines.skip(2).take_while(|line| !line.is_empty());
     let written = Vec::from_iter(lines.map(|line| line.replace(' ', "")));

@@ -24,7 +24,7 @@
 //! ```
 //!
 //! A frame has a 16-byte header and up to 16 KiB of elements from one section.
-//! `docs/formats-ledger.md` specifies the format.
+//! `docs/internals/formats-ledger.md` specifies the format.
 //!
 //! - A snapshot depends only on the state and on the number of chapters that were attached when it
 //!   began. Replicas that agree on both produce the same bytes, however the output is cut into

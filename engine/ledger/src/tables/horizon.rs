@@ -17,7 +17,7 @@ use crate::volumes::PageCache;
 use crate::volumes::losses::Losses;
 use crate::volumes::reader::Reader;
 
-/// The operation of an entry that moves the horizon. `docs/formats-ledger.md` has its payload.
+/// The operation of an entry that moves the horizon. `docs/internals/formats-ledger.md` has its payload.
 pub const MOVE_HORIZON: u8 = 226;
 
 /// The operation of an entry with rows from below the horizon, which the next command may need.

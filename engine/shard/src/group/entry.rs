@@ -1,6 +1,6 @@
 //! The format of a Raft log entry, which consists of a 48-byte head and the client's payload.
 //!
-//! The fields of the head are little-endian (docs/formats-shard.md, "Entry head"):
+//! The fields of the head are little-endian (docs/internals/formats-shard.md, "Entry head"):
 //!
 //! ```text
 //!  0  u64  commit     the leader's commit index when it proposed the entry

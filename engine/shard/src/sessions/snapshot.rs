@@ -1,7 +1,7 @@
 //! Encodes and restores the session table, which precedes the inner state machine's data in a
 //! snapshot.
 //!
-//! The format is described in `docs/formats-shard.md` under "Sessions".
+//! The format is described in `docs/internals/formats-shard.md` under "Sessions".
 //!
 //! - Two replicas at the same index write the same bytes.
 //! - The older versions can still be read. Version 1 has no origins, and version 2 has a single

@@ -1,4 +1,4 @@
-//! Tests that the worked examples of docs/formats-shard.md are written and read back byte for byte.
+//! Tests that the worked examples of docs/internals/formats-shard.md are written and read back byte for byte.
 
 use std::collections::VecDeque;
 

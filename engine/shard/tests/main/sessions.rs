@@ -600,7 +600,7 @@ fn a_damaged_snapshot_is_refused() {
     assert_eq!(
         whole[..whole.len() - 8],
         crate::formats::example("## Sessions"),
-        "docs/formats-shard.md"
+        "docs/internals/formats-shard.md"
     );
     let refused = |at: usize, byte: u8| {
         let mut bytes = whole.clone();

@@ -19,7 +19,7 @@ use crate::verdict::{Broken, Scope};
 const WAY_OUT: &str = "a loss can be accepted";
 
 /// Returns the height of the volume that a file belongs to, or 0 for a chapter. The numbers of a volume's
-/// files are described in docs/formats-ledger.md.
+/// files are described in docs/internals/formats-ledger.md.
 const fn height_of(file: u64) -> u64 {
     file >> 59 & 15
 }

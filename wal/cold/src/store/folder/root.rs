@@ -104,7 +104,7 @@ fn read(root: BorrowedFd<'_>, name: &str) -> io::Result<Option<Bytes>> {
     Ok(content.filter(|content| is_sound(name, &String::from_utf8_lossy(content))))
 }
 
-/// Checks the checksum at the end of the line (docs/formats-cold.md).
+/// Checks the checksum at the end of the line (docs/internals/formats-cold.md).
 fn is_sound(name: &str, line: &str) -> bool {
     let (text, checksum) = line.rsplit_once(' ').unwrap_or_default();
     let expected = match text.strip_prefix("cluster ").map(str::parse::<u64>) {
