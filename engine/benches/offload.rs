@@ -18,6 +18,7 @@ use cold::location::Location;
 use cold::offload::{Offloads, Policy, SegmentUpload};
 use cold::store::remote::Remote;
 use cold::tier::Tier;
+use foundation::split_mix::SplitMix64;
 use sealed::{Codec, Entry, SegmentSpec, SegmentWriter, Taken};
 
 /// The number of transfers in one log entry.
@@ -30,29 +31,24 @@ const BUDGET_BYTES: usize = 8 << 20;
 const SLICE_BYTES: usize = 64 << 10;
 const WAITING_MAX: usize = 4;
 
-fn dice(state: &mut u64) -> u64 {
-    *state = state.wrapping_add(0x9E37_79B9_7F4A_7C15);
-    let mixed = (*state ^ (*state >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB)
-}
-
 /// A batch of transfers: 80 random bits in each id, accounts with random numbers, amounts of one to
 /// seven digits.
-fn batch(state: &mut u64, accounts: &[u128], nth: u64) -> Vec<u8> {
+fn batch(random: &mut SplitMix64, accounts: &[u128], nth: u64) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(BATCH as usize * 128);
     for transfer in nth * BATCH..(nth + 1) * BATCH {
         let time = u128::from(1_700_000_000_000 + transfer / 500) << 80;
-        let mut account = || accounts[(dice(state) >> 20) as usize % accounts.len()];
+        let mut account = || accounts[(random.next_u64() >> 20) as usize % accounts.len()];
         let (debit, credit) = (account(), account());
-        let id = time | u128::from(dice(state)) << 16 | u128::from(dice(state) as u16);
-        let amount = u128::from(1 + dice(state) % 10_u64.pow((dice(state) % 7) as u32 + 1));
+        let id = time | u128::from(random.next_u64()) << 16 | u128::from(random.next_u64() as u16);
+        let amount =
+            u128::from(1 + random.next_u64() % 10_u64.pow((random.next_u64() % 7) as u32 + 1));
         for word in [
             id,
             debit,
             credit,
             amount,
             0,
-            u128::from(dice(state) % 1_000),
+            u128::from(random.next_u64() % 1_000),
             0,
         ] {
             bytes.extend_from_slice(&word.to_le_bytes());
@@ -161,12 +157,12 @@ fn main() {
         .find(|word| !word.starts_with("--"));
     let folder = folder.map_or_else(tempfile::tempdir, tempfile::tempdir_in);
     let folder = folder.expect("a folder can be made");
-    let mut state = 1;
+    let mut random = SplitMix64::new(1);
     let accounts: Vec<u128> = (0..10_000)
-        .map(|_| u128::from(dice(&mut state)) << 64 | u128::from(dice(&mut state)))
+        .map(|_| u128::from(random.next_u64()) << 64 | u128::from(random.next_u64()))
         .collect();
     let payloads: Vec<(Vec<u8>, u32)> = (0..FILE_ENTRIES)
-        .map(|nth| batch(&mut state, &accounts, nth))
+        .map(|nth| batch(&mut random, &accounts, nth))
         .map(|payload| {
             let crc = crc32fast::hash(&payload);
             (payload, crc)

@@ -1,24 +1,24 @@
 //! A small, deterministic random number generator (SplitMix64), which callers seed explicitly.
 
+use foundation::split_mix::SplitMix64;
+
 /// A seeded pseudo-random number generator. It is not cryptographically secure.
 #[derive(Clone, Debug)]
 pub struct Dice {
-    state: u64,
+    numbers: SplitMix64,
 }
 
 impl Dice {
     /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Dice {
-        Dice { state: seed }
+        Dice {
+            numbers: SplitMix64::new(seed),
+        }
     }
 
     /// Returns the next 64-bit number.
     pub fn roll(&mut self) -> u64 {
-        self.state = self.state.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut mixed = self.state;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        mixed ^ (mixed >> 31)
+        self.numbers.next_u64()
     }
 
     /// Returns a number below `bound`, or 0 if `bound` is 0.

@@ -10,6 +10,8 @@
 
 use std::collections::VecDeque;
 
+use foundation::token_bucket::TokenBucket;
+
 use crate::block::buffer::Buffer;
 use crate::block::{self, BlockHeader, Records};
 use crate::damage::{Damage, DamageKind};
@@ -36,8 +38,8 @@ pub(crate) struct Scrub {
     /// The size in bytes of the next block if it did not fit into the last read, and 0 otherwise.
     large: usize,
     bytes_per_second: u64,
-    allowance: u64,
-    refilled_ns: Option<u64>,
+    /// The bucket starts empty, at the first attempt to read.
+    bucket: Option<TokenBucket>,
     /// The segment that is being scrubbed. `offset` is the position of the next block in it.
     segment: u64,
     offset: u64,
@@ -59,8 +61,7 @@ impl Scrub {
             kept: None,
             large: 0,
             bytes_per_second,
-            allowance: 0,
-            refilled_ns: None,
+            bucket: None,
             segment: 0,
             offset: 0,
             hurried: 0,
@@ -89,16 +90,6 @@ impl Scrub {
         self.found.pop_front()
     }
 
-    fn refill(&mut self, now_ns: u64, most: u64) {
-        let since = now_ns.saturating_sub(self.refilled_ns.unwrap_or(now_ns));
-        let earned = u128::from(self.bytes_per_second) * u128::from(since) / 1_000_000_000;
-        if earned > 0 || self.refilled_ns.is_none() {
-            self.refilled_ns = Some(now_ns);
-            let earned = u64::try_from(earned).unwrap_or(u64::MAX);
-            self.allowance = self.allowance.saturating_add(earned).min(most);
-        }
-    }
-
     /// Starts the next read if the rate limit allows it.
     pub(crate) fn begin(
         &mut self,
@@ -111,10 +102,13 @@ impl Scrub {
             return;
         };
         let piece = buffer.len().max(self.large) as u64;
-        self.refill(now_ns, 2 * piece);
+        let empty = TokenBucket::new(self.bytes_per_second, 0, now_ns);
+        let bucket = self.bucket.get_or_insert(empty);
+        bucket.set_capacity(2 * piece);
+        let allowance = bucket.available(now_ns);
         let place = self.place(space, durable_end);
         let bytes = place.map_or(0, |(_, end)| (end - self.offset).min(piece));
-        let Some((slot, _)) = place.filter(|_| bytes <= self.allowance) else {
+        let Some((slot, _)) = place.filter(|_| i128::from(bytes) <= allowance) else {
             self.buffer = Some(buffer);
             return;
         };
@@ -132,7 +126,7 @@ impl Scrub {
                 buffer,
             },
         ) {
-            Ok(()) => self.allowance -= bytes as u64,
+            Ok(()) => self.bucket.get_or_insert(empty).spend(bytes as u64, now_ns),
             Err(operation) => self.put_back(operation.buffer),
         }
     }

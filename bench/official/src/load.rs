@@ -225,24 +225,21 @@ pub fn prove(client: &tb::Client, moved: u64, load: &Load) {
     }
 }
 
-/// A pseudorandom number generator (splitmix64) that yields the same numbers in every run.
+/// A pseudorandom number generator that yields the same numbers in every run.
 #[derive(Clone, Debug)]
-pub struct Dice(u64);
+pub struct Dice(net::dice::Dice);
 
 impl Dice {
     /// Returns the generator that is seeded with a client's number.
     #[must_use]
     pub fn of(client: u64) -> Self {
-        Self(0x9e37_79b9_7f4a_7c15 ^ client.wrapping_mul(0xd134_2543_de82_ef95))
+        let seed = 0x9e37_79b9_7f4a_7c15 ^ client.wrapping_mul(0xd134_2543_de82_ef95);
+        Self(net::dice::Dice::new(seed))
     }
 
     /// Returns the next 64 random bits.
     pub fn draw(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ mixed >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ mixed >> 31
+        self.0.roll()
     }
 
     /// Returns a random number below `most`.

@@ -21,34 +21,4 @@ pub enum Mutant {
     AgesByOwnClock,
 }
 
-#[cfg(feature = "mutants")]
-mod planted {
-    use std::cell::Cell;
-
-    use super::Mutant;
-
-    thread_local! {
-        static PLANTED: Cell<Option<Mutant>> = const { Cell::new(None) };
-    }
-
-    /// Enables this bug on the current thread. `None` disables it.
-    pub fn plant(mutant: Option<Mutant>) {
-        PLANTED.set(mutant);
-    }
-
-    /// Returns true if this bug is enabled on the current thread.
-    #[must_use]
-    pub fn is_planted(mutant: Mutant) -> bool {
-        PLANTED.get() == Some(mutant)
-    }
-}
-
-#[cfg(feature = "mutants")]
-pub use planted::{is_planted, plant};
-
-/// Returns false, because no bug can be enabled without the `mutants` feature.
-#[cfg(not(feature = "mutants"))]
-#[must_use]
-pub const fn is_planted(_mutant: Mutant) -> bool {
-    false
-}
+foundation::mutant_switch!(pub);

@@ -8,6 +8,7 @@
 //! - Only a voter's first answer in a vote or pre-vote counts.
 
 use core::hash::{Hash, Hasher};
+use foundation::split_mix::SplitMix64;
 
 use crate::alarm::Alarms;
 use crate::ids::{NodeId, Term, Time};
@@ -28,7 +29,7 @@ pub(crate) struct ElectionState {
     pub(crate) resigned: Term,
     /// The number of consecutive votes and pre-votes that this replica has lost.
     lost: u32,
-    random: u64,
+    random: SplitMix64,
     votes: Vec<(NodeId, bool)>,
 }
 
@@ -47,18 +48,14 @@ impl ElectionState {
             transfer: false,
             resigned: Term(0),
             lost: 0,
-            random: seed,
+            random: SplitMix64::new(seed),
             votes: Vec::new(),
         }
     }
 
-    /// Returns a pseudo-random number below `bound`, using splitmix64.
+    /// Returns a pseudo-random number below `bound`.
     fn random(&mut self, bound: u64) -> u64 {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.random;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) % bound.max(1)
+        self.random.next_u64() % bound.max(1)
     }
 
     fn ranked(&mut self, timeout: u64) -> u64 {

@@ -5,4 +5,6 @@
 
 #![doc(hidden)]
 
+mod mutant_switch;
 pub mod split_mix;
+pub mod token_bucket;

@@ -6,6 +6,7 @@
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints what it measured")]
 
+use foundation::split_mix::SplitMix64;
 use sealed::{Codec, Entry, SegmentReader, SegmentSpec, SegmentWriter, Taken};
 
 #[expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
@@ -15,17 +16,9 @@ fn timed<T>(work: impl FnOnce() -> T) -> (T, f64) {
     (result, start.elapsed().as_nanos() as f64)
 }
 
-fn dice(state: &mut u64) -> u64 {
-    *state = state.wrapping_add(0x9E37_79B9_7F4A_7C15);
-    let mut mixed = *state;
-    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    mixed ^ (mixed >> 31)
-}
-
 /// Draws a skewed random number below `pool`: half of all draws fall on a hundredth of the range.
-fn skewed(state: &mut u64, pool: u64) -> u64 {
-    let draw = (dice(state) >> 11) as f64 / (1_u64 << 53) as f64;
+fn skewed(random: &mut SplitMix64, pool: u64) -> u64 {
+    let draw = (random.next_u64() >> 11) as f64 / (1_u64 << 53) as f64;
     (draw.powi(7) * pool as f64) as u64
 }
 
@@ -39,12 +32,18 @@ enum Ids {
     Random,
 }
 
-fn transfers(state: &mut u64, ids: Ids, accounts: &[u128], nth: u64, count: u64) -> Vec<u8> {
+fn transfers(
+    random: &mut SplitMix64,
+    ids: Ids,
+    accounts: &[u128],
+    nth: u64,
+    count: u64,
+) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(count as usize * 128);
     for transfer in nth..nth + count {
         let time = u128::from(1_700_000_000_000 + transfer / 500) << 80;
-        let account = |state: &mut u64| {
-            let nth = skewed(state, accounts.len() as u64);
+        let account = |random: &mut SplitMix64| {
+            let nth = skewed(random, accounts.len() as u64);
             match ids {
                 Ids::Small => u128::from(nth) + 1,
                 Ids::Random => accounts[nth as usize],
@@ -52,13 +51,16 @@ fn transfers(state: &mut u64, ids: Ids, accounts: &[u128], nth: u64, count: u64)
         };
         let id = match ids {
             Ids::Small => time | u128::from(transfer % 500) << 40,
-            Ids::Random => time | (u128::from(dice(state)) << 16) | u128::from(dice(state) as u16),
+            Ids::Random => {
+                time | (u128::from(random.next_u64()) << 16) | u128::from(random.next_u64() as u16)
+            }
         };
-        let amount = u128::from(1 + dice(state) % 10_u64.pow((dice(state) % 7) as u32 + 1));
-        for word in [id, account(state), account(state), amount, 0] {
+        let amount =
+            u128::from(1 + random.next_u64() % 10_u64.pow((random.next_u64() % 7) as u32 + 1));
+        for word in [id, account(random), account(random), amount, 0] {
             bytes.extend_from_slice(&word.to_le_bytes());
         }
-        bytes.extend_from_slice(&u128::from(dice(state) % 1_000).to_le_bytes());
+        bytes.extend_from_slice(&u128::from(random.next_u64() % 1_000).to_le_bytes());
         bytes.extend_from_slice(&[0; 16]);
         bytes.extend_from_slice(&[1, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
     }
@@ -136,9 +138,9 @@ fn measure(what: &str, spec: &SegmentSpec, payloads: &[(Vec<u8>, u32)]) {
 }
 
 fn main() {
-    let mut state = 1;
+    let mut random = SplitMix64::new(1);
     let accounts: Vec<u128> = (0..10_000)
-        .map(|_| u128::from(dice(&mut state)) << 64 | u128::from(dice(&mut state)))
+        .map(|_| u128::from(random.next_u64()) << 64 | u128::from(random.next_u64()))
         .collect();
     let settings = [
         ("plain", Codec::Plain, false),
@@ -153,7 +155,7 @@ fn main() {
         for batch in [8_189, 64, 1] {
             let total = if batch == 1 { 200_000 } else { 60 * 8_189 };
             let batches = (0..total / batch).map(|nth| {
-                let payload = transfers(&mut state, ids, &accounts, nth * batch, batch);
+                let payload = transfers(&mut random, ids, &accounts, nth * batch, batch);
                 let crc = crc32fast::hash(&payload);
                 (payload, crc)
             });

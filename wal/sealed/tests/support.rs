@@ -1,21 +1,18 @@
 //! Shared helpers that generate seeded random numbers, entries and segments.
 
+use foundation::split_mix::SplitMix64;
 use sealed::{Codec, OwnedEntry, SegmentSpec, SegmentWriter, Taken};
 
 /// A seeded generator of random numbers, whose sequence must never change.
-pub(crate) struct Dice(u64);
+pub(crate) struct Dice(SplitMix64);
 
 impl Dice {
     pub(crate) const fn new(seed: u64) -> Self {
-        Self(seed)
+        Self(SplitMix64::new(seed))
     }
 
     pub(crate) const fn roll(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        mixed ^ (mixed >> 31)
+        self.0.next_u64()
     }
 
     pub(crate) const fn below(&mut self, end: u64) -> u64 {

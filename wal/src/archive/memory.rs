@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use foundation::split_mix::SplitMix64;
 
 use crate::archive::{
     Archive, ArchiveError, Completion, Contents, Maker, Name, PIECE_BYTES_MAX, Place,
@@ -54,7 +55,7 @@ struct Inner {
     partials: BTreeMap<Name, Vec<Vec<u8>>>,
     pending: VecDeque<(u64, Pending)>,
     latency_ns: (u64, u64),
-    random: u64,
+    random: SplitMix64,
     life: u64,
     /// The number of steps performed so far: pieces written, files removed and parts read.
     steps: u64,
@@ -83,7 +84,7 @@ impl MemoryStore {
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let store = Self::default();
-        store.lock().random = seed;
+        store.lock().random = SplitMix64::new(seed);
         store
     }
 
@@ -168,8 +169,7 @@ impl MemoryStore {
     pub fn crash(&self, seed: u64) {
         let mut inner = self.lock();
         inner.life += 1;
-        let mut coins = seed;
-        let happened = next_random(&mut coins) % (inner.pending.len() as u64 + 1);
+        let happened = SplitMix64::new(seed).next_u64() % (inner.pending.len() as u64 + 1);
         for _ in 0..happened {
             let Some((_, pending)) = inner.pending.pop_front() else {
                 break;
@@ -289,7 +289,7 @@ impl Inner {
     fn queue(&mut self, now_ns: u64, pending: Pending) {
         let (least, most) = self.latency_ns;
         let spread = (most - least).saturating_add(1);
-        let due_ns = now_ns + least + next_random(&mut self.random) % spread;
+        let due_ns = now_ns + least + self.random.next_u64() % spread;
         let after = self.pending.back().map_or(0, |&(due_ns, _)| due_ns);
         self.pending.push_back((due_ns.max(after), pending));
     }
@@ -393,14 +393,6 @@ fn whole(mut pieces: Vec<Vec<u8>>) -> Vec<u8> {
         }
         pieces => pieces.concat(),
     }
-}
-
-fn next_random(state: &mut u64) -> u64 {
-    *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let mut mixed = *state;
-    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    mixed ^ (mixed >> 31)
 }
 
 impl MemoryArchive {

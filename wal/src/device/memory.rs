@@ -11,6 +11,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use foundation::split_mix::SplitMix64;
+
 use crate::block::buffer::Buffer;
 use crate::cipher::log::LogKeys;
 use crate::device::sparse::Sparse;
@@ -138,7 +140,7 @@ struct Inner {
     newest_birth: u64,
     /// The latest writes that are durable, oldest first.
     written: VecDeque<Written>,
-    random: u64,
+    random: SplitMix64,
     life: u64,
     writes_max: usize,
     /// The slot, offset and data of each write, while recording is on.
@@ -170,7 +172,7 @@ impl MemoryDisk {
         let inner = Inner {
             segment_bytes,
             next_due_ns: u64::MAX,
-            random: seed,
+            random: SplitMix64::new(seed),
             writes_max: 64,
             ..Inner::default()
         };
@@ -540,10 +542,10 @@ fn sparse(image: &BTreeMap<u32, Vec<u8>>) -> BTreeMap<u32, Sparse> {
 
 /// Applies those sectors of the writes in flight that survive under the crash rule.
 fn leave(slots: &mut BTreeMap<u32, Sparse>, pending: &[Pending], rule: Crash) {
-    let mut coins = match rule {
+    let mut coins = SplitMix64::new(match rule {
         Crash::Seeded(seed) => seed,
         _ => 0,
-    };
+    });
     let writes = pending.iter().filter(|pending| pending.is_write);
     for (nth, pending) in writes.enumerate() {
         for sector in 0..pending.operation.bytes / SECTOR_BYTES {
@@ -554,7 +556,7 @@ fn leave(slots: &mut BTreeMap<u32, Sparse>, pending: &[Pending], rule: Crash) {
                 Crash::Subset(bits) => (bits >> nth.min(63)) & 1 == 1,
                 Crash::Torn(torn, kept) => nth < torn || nth == torn && sector < kept,
                 Crash::TornFront(torn, lost) => nth != torn || sector >= lost,
-                Crash::Seeded(_) => next_random(&mut coins) & 1 == 1,
+                Crash::Seeded(_) => coins.next_u64() & 1 == 1,
             };
             if kept {
                 apply(
@@ -602,7 +604,7 @@ impl Inner {
     fn due(&mut self, now_ns: u64) -> u64 {
         let (least, most) = self.latency_ns;
         let spread = (most - least).saturating_add(1);
-        now_ns + least + next_random(&mut self.random) % spread
+        now_ns + least + self.random.next_u64() % spread
     }
 
     fn read(&self, slot: u32, offset: u64, into: &mut [u8]) -> Result<(), DeviceError> {
@@ -723,15 +725,6 @@ impl Inner {
         };
         Completion::Written(operation, result)
     }
-}
-
-/// Returns the next number of the generator splitmix64.
-fn next_random(state: &mut u64) -> u64 {
-    *state = state.wrapping_add(0x9E37_79B9_7F4A_7C15);
-    let mut mixed = *state;
-    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    mixed ^ (mixed >> 31)
 }
 
 /// A device on a [`MemoryDisk`]. It works until the disk crashes or another device is opened.

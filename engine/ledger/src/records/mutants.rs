@@ -103,33 +103,4 @@ pub enum Mutant {
     RingCutShort,
 }
 
-#[cfg(feature = "mutants")]
-mod planted {
-    use std::cell::Cell;
-
-    use super::Mutant;
-
-    thread_local! {
-        static PLANTED: Cell<Option<Mutant>> = const { Cell::new(None) };
-    }
-
-    /// Enables this bug in all ledgers of the current thread. `None` disables it.
-    pub fn plant(mutant: Option<Mutant>) {
-        PLANTED.set(mutant);
-    }
-
-    pub(crate) fn is_planted(mutant: Mutant) -> bool {
-        PLANTED.get() == Some(mutant)
-    }
-}
-
-#[cfg(feature = "mutants")]
-pub(crate) use planted::is_planted;
-#[cfg(feature = "mutants")]
-pub use planted::plant;
-
-/// Returns false, because no bug can be enabled without the `mutants` feature.
-#[cfg(not(feature = "mutants"))]
-pub(crate) const fn is_planted(_mutant: Mutant) -> bool {
-    false
-}
+foundation::mutant_switch!(pub(crate));

@@ -1,10 +1,10 @@
 //! Limits the rate at which each holder of a certificate may use what all holders share.
 //!
-//! Each holder has a token bucket. A bucket is stored as the time at which it is full again, and
-//! may be forgotten from then on.
+//! Each holder has a token bucket. A bucket that is full again may be forgotten.
 
 use std::collections::BTreeMap;
 
+use foundation::token_bucket::TokenBucket;
 use net::tls::name::Holder;
 use raft::ids::Time;
 
@@ -19,23 +19,18 @@ pub(crate) struct Rate {
 
 /// The buckets of one core.
 #[derive(Debug, Default)]
-pub(crate) struct Allowances(BTreeMap<Holder, Time>);
+pub(crate) struct Allowances(BTreeMap<Holder, TokenBucket>);
 
 impl Allowances {
     /// Takes a token from the holder's bucket. Returns false if it has none.
     pub(crate) fn take(&mut self, holder: Holder, rate: Rate, now: Time) -> bool {
         if !self.0.contains_key(&holder) {
-            self.0.retain(|_, full_at| *full_at > now);
+            self.0.retain(|_, bucket| !bucket.is_full(now.0));
         }
-        let (full_at, each) = (
-            self.0.entry(holder).or_insert(now),
-            SECOND / rate.per_second,
-        );
-        let has_one = full_at.since(now) + each <= rate.burst * each;
-        if has_one {
-            *full_at = (*full_at).max(now).plus(each);
-        }
-        has_one
+        let cost_ns = SECOND / rate.per_second;
+        let full = TokenBucket::of_time(rate.burst * cost_ns);
+        let bucket = self.0.entry(holder).or_insert(full);
+        bucket.take(cost_ns, now.0).is_ok()
     }
 }
 

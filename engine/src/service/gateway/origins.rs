@@ -9,6 +9,7 @@
 use std::fmt::Display;
 use std::net::IpAddr;
 
+use foundation::token_bucket::TokenBucket;
 use raft::ids::Time;
 use rustc_hash::FxHashMap;
 use shard::sessions::origins;
@@ -42,27 +43,21 @@ pub(super) fn origin_of_name(name: &impl Display) -> Origin {
 /// The registration rate limiter of one gateway.
 #[derive(Debug, Default)]
 pub struct Allowances {
-    /// The time at which each origin's token bucket is full again. Every registration postpones it.
-    spent_until: FxHashMap<Origin, Time>,
+    buckets: FxHashMap<Origin, TokenBucket>,
 }
 
 impl Allowances {
     /// Returns whether the origin may register one more session, and counts the registration if so.
     pub fn take(&mut self, origin: Origin, now: Time) -> bool {
-        if self.spent_until.len() >= ORIGINS_MAX {
-            self.spent_until.retain(|_, until| *until > now);
+        if self.buckets.len() >= ORIGINS_MAX {
+            self.buckets.retain(|_, bucket| !bucket.is_full(now.0));
         }
-        let known = self.spent_until.contains_key(&origin);
-        if !known && self.spent_until.len() >= ORIGINS_MAX {
+        if self.buckets.len() >= ORIGINS_MAX && !self.buckets.contains_key(&origin) {
             return false;
         }
-        let until = self.spent_until.entry(origin).or_insert(now);
-        let from = (*until).max(now);
-        let fits = from.since(now) + REGISTER_EVERY_NS <= REGISTERS_PER_ORIGIN * REGISTER_EVERY_NS;
-        if fits {
-            *until = from.plus(REGISTER_EVERY_NS);
-        }
-        fits
+        let full = TokenBucket::of_time(REGISTERS_PER_ORIGIN * REGISTER_EVERY_NS);
+        let bucket = self.buckets.entry(origin).or_insert(full);
+        bucket.take(REGISTER_EVERY_NS, now.0).is_ok()
     }
 }
 

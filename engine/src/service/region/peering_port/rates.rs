@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 
+use foundation::token_bucket::TokenBucket;
 use ledger::instruction::operation;
 use ledger::transaction::Resolve;
 use ledger::transfer::Transfer;
@@ -17,10 +18,10 @@ use raft::ids::Time;
 /// One second in nanoseconds. The limit allows a burst of one second's worth of events.
 const SECOND: u64 = 1_000_000_000;
 
-/// The rate limiter. For each region and operation, it stores the times until which the allowance is
-/// used up by all requests, and by those that are not large.
+/// The rate limiter. For each region and operation, it has one bucket for all requests, and one for
+/// those that are not large.
 #[derive(Debug, Default)]
-pub(super) struct Rates(BTreeMap<(u64, u8), (Time, Time)>);
+pub(super) struct Rates(BTreeMap<(u64, u8), [TokenBucket; 2]>);
 
 impl Rates {
     /// Returns whether a region may send a body of this many bytes now, and counts the body if so.
@@ -30,13 +31,14 @@ impl Rates {
             operation::GET_TRANSACTION_STATES => 1,
             _ => bytes / size_of::<Resolve>(),
         };
-        let (by_all, by_small) = self.0.entry(key).or_default();
+        let full = [TokenBucket::of_time(SECOND); 2];
+        let [all, small] = self.0.entry(key).or_insert(full);
         let cost = rows as u64 * SECOND / rate;
         let is_large = cost > SECOND;
-        let is_free = if is_large { *by_all } else { *by_small } <= now.plus(SECOND);
+        let is_free = if is_large { &mut *all } else { &mut *small }.available(now.0) >= 0;
         if is_free {
-            *by_all = (*by_all).max(now).plus(cost);
-            *by_small = (*by_small).max(now).plus(if is_large { 0 } else { cost });
+            all.spend(cost, now.0);
+            small.spend(if is_large { 0 } else { cost }, now.0);
         }
         is_free
     }
