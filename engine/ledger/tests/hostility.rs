@@ -1,4 +1,4 @@
-//! Property tests with random bytes; the fuzz targets in `engine/ledger/fuzz` use the same checks.
+//! Property tests with random bytes; the fuzz targets in `tools/fuzz` use the same checks.
 
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};

@@ -122,8 +122,7 @@ pub(crate) fn parse(text: &str) -> Vec<Directive> {
 /// Returns the folder with the test data of other Raft libraries, or `None` if it is missing.
 pub(crate) fn folder() -> Option<PathBuf> {
     let named = std::env::var_os("QUORATE_TESTDATA").map(PathBuf::from);
-    let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/testdata");
-    let folder = named.unwrap_or(beside);
+    let folder = named.unwrap_or_else(|| "testdata".into());
     if folder.is_dir() {
         return Some(folder);
     }

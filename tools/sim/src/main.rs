@@ -8,7 +8,7 @@
 mod study;
 
 use std::io::{IsTerminal, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Parser;
@@ -32,8 +32,6 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// One seed in this many is run twice.
 const TWICE_ONE_IN: u64 = 100;
-/// The default folder of measured round-trip times, relative to the checkout.
-const MEASURED: &str = "../shared/data/rtt";
 
 #[derive(Parser)]
 #[command(name = "sim")]
@@ -224,7 +222,6 @@ fn sit_exam(seeds_max: u64, only: &str, output: Output) -> ExitCode {
 }
 
 fn campaign(arguments: &Arguments) -> Result<Option<Campaign>, AtlasError> {
-    let measured = measured(arguments);
     let campaign = arguments
         .campaign
         .then(|| Campaign::new(measured.as_deref()));
@@ -238,17 +235,11 @@ fn campaign(arguments: &Arguments) -> Result<Option<Campaign>, AtlasError> {
     })
 }
 
-/// Returns the folder with measured round-trip times, if there is one.
-fn measured(arguments: &Arguments) -> Option<PathBuf> {
-    let beside = Some(PathBuf::from(MEASURED)).filter(|folder| folder.is_dir());
-    arguments.rtt.clone().or(beside)
-}
-
 fn asked(arguments: &Arguments) -> Result<Asked, String> {
     let is_map = !matches!(arguments.topology.as_str(), "three" | "five");
     let groups = arguments.groups.unwrap_or(if is_map { 1 } else { 4 });
-    let measured = measured(arguments);
-    let topology = atlas::topology(&arguments.topology, measured.as_deref(), groups)
+    let measured = &arguments.rtt;
+    let topology = atlas::topology(&arguments.topology, arguments.rtt.as_deref(), groups)
         .map_err(|error| full(&error))?;
     let planted = match &arguments.plant {
         None => Planted::default(),

@@ -2,7 +2,7 @@
 //! errors name their line.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use sim::atlas::{AtlasError, topology};
 use sim::run;
@@ -25,8 +25,7 @@ fn the_built_in_maps_carry_a_run() {
 #[test]
 fn measured_maps_carry_a_run() {
     let named = std::env::var_os("QUORATE_RTT").map(PathBuf::from);
-    let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/data/rtt");
-    let folder = named.unwrap_or(beside);
+    let folder = named.unwrap_or_else(|| "rtt".into());
     if !folder.is_dir() {
         crate::skipping::skip("QUORATE_RTT", format!("there is no {}", folder.display()));
         return;

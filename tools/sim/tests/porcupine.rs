@@ -73,8 +73,7 @@ impl Model for Text {
 
 fn data() -> Option<PathBuf> {
     let named = std::env::var_os("QUORATE_TESTDATA").map(PathBuf::from);
-    let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/testdata");
-    let folder = named.unwrap_or(beside).join("porcupine");
+    let folder = named.unwrap_or_else(|| "testdata".into()).join("porcupine");
     if !folder.is_dir() {
         crate::skipping::skip(
             "QUORATE_TESTDATA",

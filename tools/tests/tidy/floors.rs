@@ -9,6 +9,9 @@ use toml::{Table, Value};
 
 use super::tree::{Finding, Tree};
 
+/// The crate that every other crate may import.
+const FOUNDATION: &str = "wal/foundation";
+
 /// The crates that the `engine` crate may import.
 const BELOW_THE_ENGINE: [&str; 10] = [
     "wal",
@@ -25,7 +28,8 @@ const BELOW_THE_ENGINE: [&str; 10] = [
 
 /// Each member of the workspace, with the crates that it may import (docs/internals/architecture.md,
 /// "Crates").
-const PLAN: [(&str, &[&str]); 22] = [
+const PLAN: [(&str, &[&str]); 23] = [
+    (FOUNDATION, &[]),
     ("wal", &[]),
     ("wal/sealed", &[]),
     ("wal/cold", &["wal"]),
@@ -166,7 +170,7 @@ fn check_against(tree: &Tree, plan: &[(&str, &[&str])]) -> Vec<Finding> {
                     0,
                     format!("imports upward: {import}"),
                 ));
-            } else if !allowed.contains(&import.as_str()) {
+            } else if import != FOUNDATION && !allowed.contains(&import.as_str()) {
                 findings.push(Finding::new(
                     &manifest,
                     0,

@@ -1,6 +1,6 @@
 //! Limits the rate at which each holder of a certificate may use what all holders share.
 //!
-//! Each holder has a token bucket. A bucket that is full again may be forgotten.
+//! Each holder has a token bucket for each rate. A bucket that is full again may be forgotten.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use raft::ids::Time;
 const SECOND: u64 = 1_000_000_000;
 
 /// The size and the speed of a bucket.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rate {
     pub(crate) burst: u64,
     pub(crate) per_second: u64,
@@ -19,17 +19,17 @@ pub(crate) struct Rate {
 
 /// The buckets of one core.
 #[derive(Debug, Default)]
-pub(crate) struct Allowances(BTreeMap<Holder, TokenBucket>);
+pub(crate) struct Allowances(BTreeMap<(Holder, Rate), TokenBucket>);
 
 impl Allowances {
     /// Takes a token from the holder's bucket. Returns false if it has none.
     pub(crate) fn take(&mut self, holder: Holder, rate: Rate, now: Time) -> bool {
-        if !self.0.contains_key(&holder) {
+        if !self.0.contains_key(&(holder, rate)) {
             self.0.retain(|_, bucket| !bucket.is_full(now.0));
         }
         let cost_ns = SECOND / rate.per_second;
         let full = TokenBucket::of_time(rate.burst * cost_ns);
-        let bucket = self.0.entry(holder).or_insert(full);
+        let bucket = self.0.entry((holder, rate)).or_insert(full);
         bucket.take(cost_ns, now.0).is_ok()
     }
 }

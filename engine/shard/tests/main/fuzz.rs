@@ -1,5 +1,5 @@
 //! Runs this crate's parsers on random bytes, with the same checks as the fuzz targets in
-//! `engine/shard/fuzz`.
+//! `tools/fuzz`.
 
 use shard::fuzz::{check_record, check_sessions};
 

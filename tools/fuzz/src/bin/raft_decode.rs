@@ -3,7 +3,7 @@
 //! Any input must either be refused or encode to the same bytes again.
 #![no_main]
 
-#[path = "../../tests/codec.rs"]
+#[path = "../../../../engine/raft/tests/codec.rs"]
 mod codec;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| codec::check(bytes));

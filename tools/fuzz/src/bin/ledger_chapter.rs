@@ -6,7 +6,7 @@
 use libfuzzer_sys::fuzz_target;
 
 #[allow(dead_code)]
-#[path = "../../tests/hostile.rs"]
+#[path = "../../../../engine/ledger/tests/hostile.rs"]
 mod hostile;
 
 fuzz_target!(|input: &[u8]| hostile::check_chapter(input));

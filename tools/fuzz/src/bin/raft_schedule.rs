@@ -4,10 +4,10 @@
 //! The group must keep all safety properties, and recover once the faults stop.
 #![no_main]
 
-#[path = "../../tests/cluster.rs"]
+#[path = "../../../../engine/raft/tests/cluster.rs"]
 #[allow(dead_code, reason = "other tests use the rest")]
 mod cluster;
-#[path = "../../tests/schedule.rs"]
+#[path = "../../../../engine/raft/tests/schedule.rs"]
 mod schedule;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| schedule::check_bytes(bytes));

@@ -5,9 +5,9 @@
 use libfuzzer_sys::fuzz_target;
 
 #[allow(dead_code)]
-#[path = "../../tests/aged.rs"]
+#[path = "../../../../engine/ledger/tests/aged.rs"]
 mod aged;
-#[path = "../../tests/hostile_volumes.rs"]
+#[path = "../../../../engine/ledger/tests/hostile_volumes.rs"]
 mod hostile_volumes;
 
 fuzz_target!(|input: &[u8]| hostile_volumes::check_volume(input));

@@ -8,7 +8,7 @@
 use libfuzzer_sys::fuzz_target;
 
 /// A certificate of `client/payments` whose key no longer exists.
-const GOOD: &[u8] = include_bytes!("certificates/client.der");
+const GOOD: &[u8] = include_bytes!("../../client.der");
 
 fuzz_target!(|input: (Vec<(u16, u8)>, &[u8])| {
     let (edits, bytes) = input;
