@@ -20,13 +20,13 @@ fn root() -> PathBuf {
 /// Reads all pages except those in `docs/decisions`, which contain no commands.
 fn pages() -> Vec<Page> {
     let mut names = vec!["README.md".to_owned(), "CONTRIBUTING.md".to_owned()];
-    let docs = fs::read_dir(root().join("docs")).expect("there are pages");
-    let docs = docs.map(|entry| entry.expect("readable").file_name());
-    let docs = docs.map(|name| name.into_string().expect("a plain name"));
-    names.extend(
-        docs.filter(|name| name.ends_with(".md"))
-            .map(|name| format!("docs/{name}")),
-    );
+    for folder in ["docs", "docs/internals"] {
+        let docs = fs::read_dir(root().join(folder)).expect("there are pages");
+        let docs = docs.map(|entry| entry.expect("readable").file_name());
+        let docs = docs.map(|name| name.into_string().expect("a plain name"));
+        let docs = docs.filter(|name| name.ends_with(".md"));
+        names.extend(docs.map(|name| format!("{folder}/{name}")));
+    }
     names.sort();
     let read = |name: String| {
         let text = fs::read_to_string(root().join(&name)).expect("readable");

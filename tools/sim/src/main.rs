@@ -224,7 +224,7 @@ fn sit_exam(seeds_max: u64, only: &str, output: Output) -> ExitCode {
 fn campaign(arguments: &Arguments) -> Result<Option<Campaign>, AtlasError> {
     let campaign = arguments
         .campaign
-        .then(|| Campaign::new(measured.as_deref()));
+        .then(|| Campaign::new(arguments.rtt.as_deref()));
     let mut campaign = campaign.transpose()?;
     if arguments.moving {
         campaign = campaign.map(Campaign::always_moving);
@@ -238,7 +238,6 @@ fn campaign(arguments: &Arguments) -> Result<Option<Campaign>, AtlasError> {
 fn asked(arguments: &Arguments) -> Result<Asked, String> {
     let is_map = !matches!(arguments.topology.as_str(), "three" | "five");
     let groups = arguments.groups.unwrap_or(if is_map { 1 } else { 4 });
-    let measured = &arguments.rtt;
     let topology = atlas::topology(&arguments.topology, arguments.rtt.as_deref(), groups)
         .map_err(|error| full(&error))?;
     let planted = match &arguments.plant {

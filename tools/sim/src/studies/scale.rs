@@ -1,4 +1,4 @@
-//! The study of a bank of the mission's size.
+//! The study of a bank with 100 data centres in 20 countries.
 //!
 //! The clusters of a map are repeated until they have enough nodes. After a quiet time under load, the
 //! leaders of all clusters lose their power at the same moment. The run then ends like any other, with
