@@ -4,6 +4,7 @@
 //!   ended.
 
 mod builder;
+mod erased;
 mod host;
 pub mod monitor;
 mod plan;

@@ -13,7 +13,7 @@ use crate::config::error::EngineError;
 use crate::config::losses::Losses;
 use crate::config::{Limits, Options};
 use crate::network::addresses::Addresses;
-use crate::node::host::Host;
+use crate::node::host::{Host, MakeMachine};
 use crate::node::monitor::Monitor;
 use crate::node::security::Security;
 use crate::node::{Node, Start};
@@ -96,6 +96,14 @@ impl NodeBuilder {
         self,
         machine: impl Fn(GroupId, Limits) -> M + Clone + Send + 'static,
     ) -> Result<Node, EngineError> {
+        self.start_cores(&|| Box::new(machine.clone()))
+    }
+
+    /// Does the work of `start`, and is compiled once for each state machine, not for each closure.
+    fn start_cores<M: StateMachine + 'static>(
+        self,
+        machine: &dyn Fn() -> MakeMachine<M>,
+    ) -> Result<Node, EngineError> {
         let all = self.with_cold_keys()?;
         let (dir, options, monitor) = (&all.dir, &all.options, all.monitor.as_ref());
         let (security, cold_keys, old_history) = (all.security, all.cold_keys, all.old_history);
@@ -148,7 +156,7 @@ impl NodeBuilder {
             options: options.clone(),
             losses: all.losses.clone(),
             path: folder.core_dir(core),
-            machine: machine.clone(),
+            machine: machine(),
             reception: reception.clone(),
             report: (core == 0).then(|| report.clone()),
             reporter: monitor.map(|monitor| monitor.of_core(core, folder, addresses, report)),

@@ -14,10 +14,7 @@ use shard::metrics::incident::Incident;
 use shard::open::{Meanwhile, OpenError};
 use shard::setup::Setup;
 use shard::shard::{NextTurn, SetAside, Shard};
-use wal::Device;
 use wal::archive::folder::{ArchiveThread, FolderArchive};
-use wal::device::file::FileDevice;
-use wal::device::uring::UringDevice;
 
 use crate::config::clock::SystemClock;
 use crate::config::error::EngineError;
@@ -26,6 +23,7 @@ use crate::config::origin::Origin;
 use crate::config::{Io, Layout, Limits, Options};
 use crate::network::addresses::Addresses;
 use crate::network::addresses::lookup::Lookup;
+use crate::node::erased::{ErasedDevice, ErasedTransport};
 use crate::node::monitor::{self, Reporter};
 use crate::node::security::Report;
 use crate::runtime::core::patiently;
@@ -40,9 +38,13 @@ use crate::storage::set_aside::set_aside;
 use crate::telemetry::backup::BackupAge;
 use crate::telemetry::notices::{Notices, Severity};
 
+/// Makes the empty state machine of a group.
+pub(super) type MakeMachine<M> = Box<dyn Fn(GroupId, Limits) -> M + Send>;
+
+type CoreShard<M> = Shard<ErasedDevice, ErasedTransport, M>;
+
 /// Everything that is needed to build a core's shard on its thread.
-#[derive(Clone, Debug)]
-pub(crate) struct Host<F> {
+pub(crate) struct Host<M> {
     pub(crate) node: NodeId,
     pub(crate) core: u16,
     pub(crate) layout: Layout,
@@ -72,8 +74,7 @@ pub(crate) struct Host<F> {
     pub(crate) offload_thread: Option<OffloadThread>,
     /// The bytes of old history that may stay on the node's disk once the store has them.
     pub(crate) old_bytes_max: Option<u64>,
-    /// Makes the empty state machine of a group.
-    pub(crate) machine: F,
+    pub(crate) machine: MakeMachine<M>,
     /// The TLS configuration, or `None` for plain TCP.
     pub(crate) reception: Option<Reception>,
     /// The gateway's and network's part of this core's status.
@@ -94,8 +95,8 @@ pub(crate) struct Host<F> {
 }
 
 /// A core's shard, together with the receivers of its notices and reports.
-struct Hosted<T, M> {
-    shard: OnDisk<T, M>,
+struct Hosted<M> {
+    shard: Box<CoreShard<M>>,
     reporter: Option<Reporter>,
     core: u16,
     notices: Notices,
@@ -105,49 +106,38 @@ struct Hosted<T, M> {
     backup: Option<BackupAge>,
 }
 
-/// A shard over one of the two devices; which one is decided once, at start.
-enum OnDisk<T, M> {
-    Ring(Box<Shard<UringDevice, T, M>>),
-    Threads(Box<Shard<FileDevice, T, M>>),
-}
-
-impl<T: Transport, M: StateMachine> Turn for Hosted<T, M> {
+impl<M: StateMachine> Turn for Hosted<M> {
     fn turn(&mut self, clock: SystemClock) -> NextTurn {
-        let (tell, lookup) = (
-            (self.node, self.core, &self.notices, &*self.gateway),
-            &mut self.lookup,
-        );
-        match (&mut self.reporter, &mut self.shard) {
-            (None, _) => {}
-            (Some(reporter), OnDisk::Ring(shard)) => reporter.between_turns(shard),
-            (Some(reporter), OnDisk::Threads(shard)) => reporter.between_turns(shard),
+        if let Some(reporter) = &mut self.reporter {
+            reporter.between_turns(&mut self.shard);
         }
-        match &mut self.shard {
-            OnDisk::Ring(shard) => turn(shard, clock, lookup, tell),
-            OnDisk::Threads(shard) => turn(shard, clock, lookup, tell),
+        let (shard, lookup, notices) = (&mut *self.shard, &mut self.lookup, &self.notices);
+        lookup.moved(|node, address| shard.name_found(node, address));
+        wal::mapping::handler::keep();
+        let next = shard.turn(&clock);
+        if shard.lacks_keys_of().is_some() {
+            return NextTurn::Stop;
         }
+        shard.take_notices(|notice| {
+            lookup.hear(&notice);
+            notices.core(self.core, notice);
+        });
+        shard.take_incidents(|incident| report(incident, notices, &self.gateway));
+        self.follow_peers();
+        next
     }
 
     fn has_stirred(&self) -> bool {
-        match &self.shard {
-            OnDisk::Ring(shard) => shard.has_stirred(),
-            OnDisk::Threads(shard) => shard.has_stirred(),
-        }
+        self.shard.has_stirred()
     }
 
     fn has_lost_file(&mut self) -> bool {
-        match &mut self.shard {
-            OnDisk::Ring(shard) => shard.has_lost_file(),
-            OnDisk::Threads(shard) => shard.has_lost_file(),
-        }
+        self.shard.has_lost_file()
     }
 
     fn refusal(&self) -> Option<std::io::Error> {
-        let peer = match &self.shard {
-            OnDisk::Ring(shard) => shard.lacks_keys_of(),
-            OnDisk::Threads(shard) => shard.lacks_keys_of(),
-        };
-        Some(std::io::Error::other(KeysError::ClusterEncrypted(peer?.0)))
+        let peer = self.shard.lacks_keys_of()?;
+        Some(std::io::Error::other(KeysError::ClusterEncrypted(peer.0)))
     }
 
     fn leave(&mut self, clock: SystemClock) -> Option<Time> {
@@ -155,66 +145,38 @@ impl<T: Transport, M: StateMachine> Turn for Hosted<T, M> {
         const OF_BACKUP: &[u8] = &[CLOSE_TIME, MARK_MOMENT];
         let (now, backup) = (clock.now(), self.backup.as_ref());
         let is_awaited = backup.is_some_and(|it| it.awaited_until(now).is_some());
-        match &mut self.shard {
-            OnDisk::Ring(shard) if is_awaited => Some(shard.linger(now, OF_BACKUP)),
-            OnDisk::Threads(shard) if is_awaited => Some(shard.linger(now, OF_BACKUP)),
-            OnDisk::Ring(shard) => shard.leave(now),
-            OnDisk::Threads(shard) => shard.leave(now),
+        if is_awaited {
+            return Some(self.shard.linger(now, OF_BACKUP));
         }
+        self.shard.leave(now)
     }
 }
 
-fn turn<D: Device, T: Transport, M: StateMachine>(
-    shard: &mut Shard<D, T, M>,
-    clock: SystemClock,
-    lookup: &mut Lookup,
-    (own, core, notices, gateway): (NodeId, u16, &Notices, &Counters),
-) -> NextTurn {
-    lookup.moved(|node, address| shard.name_found(node, address));
-    wal::mapping::handler::keep();
-    let next = shard.turn(&clock);
-    if shard.lacks_keys_of().is_some() {
-        return NextTurn::Stop;
-    }
-    shard.take_notices(|notice| {
-        lookup.hear(&notice);
-        notices.core(core, notice);
-    });
-    shard.take_incidents(|incident| report(incident, notices, gateway));
-    if let Some(mut peers) = shard.take_nodes() {
-        peers.retain(|(node, _)| *node != own);
-        if core == 0
+impl<M: StateMachine> Hosted<M> {
+    /// Logs a change of the cluster's nodes, and follows their host names.
+    fn follow_peers(&mut self) {
+        let Some(mut peers) = self.shard.take_nodes() else {
+            return;
+        };
+        peers.retain(|(node, _)| *node != self.node);
+        let mut replicas = self.shard.replicas().iter();
+        if self.core == 0
             && peers.is_empty()
-            && shard
-                .replicas()
-                .iter()
-                .all(|one| one.raft.membership().retired().contains(&own))
+            && replicas.all(|one| one.raft.membership().retired().contains(&self.node))
         {
-            notices.say(
-                Severity::Warning,
-                "removed",
-                0,
-                "was removed from the cluster".to_owned(),
-            );
-        } else if core == 0 && !peers.is_empty() {
-            let list: Vec<String> = peers
+            let text = "was removed from the cluster".to_owned();
+            self.notices.say(Severity::Warning, "removed", 0, text);
+        } else if self.core == 0 && !peers.is_empty() {
+            let list = peers
                 .iter()
-                .map(|(node, place)| format!("{node}={place}"))
-                .collect();
-            notices.say(
-                Severity::Info,
-                "peers",
-                0,
-                format!("its peers are {}", list.join(", ")),
-            );
+                .map(|(node, address)| format!("{node}={address}"));
+            let text = format!("its peers are {}", Vec::from_iter(list).join(", "));
+            self.notices.say(Severity::Info, "peers", 0, text);
         }
-        lookup.peers_are(
-            peers
-                .iter()
-                .filter_map(|(node, place)| Some((*node, place.parse().ok()?))),
-        );
+        let peers = peers.iter();
+        self.lookup
+            .peers_are(peers.filter_map(|(node, address)| Some((*node, address.parse().ok()?))));
     }
-    next
 }
 
 /// Logs an incident. `Withheld` also stops the gateway from accepting clients, and `Admitted` lets
@@ -257,11 +219,7 @@ fn is_locked(error: &wal::DeviceError) -> bool {
     *error == wal::DeviceError::Locked
 }
 
-impl<M, F> Build for Host<F>
-where
-    M: StateMachine + 'static,
-    F: Fn(GroupId, Limits) -> M + Send + 'static,
-{
+impl<M: StateMachine + 'static> Build for Host<M> {
     fn may_leave_cpu(&self) -> bool {
         self.options.cpus.is_none()
     }
@@ -281,22 +239,18 @@ where
         let reporter = self.reporter.clone();
         let (node, gateway) = (self.node, Arc::clone(&self.gateway));
         let backup = self.backup.clone();
-        let shard = match self.options.io {
-            Io::Glommio => {
-                let device = patiently(|| log::ring(&self.path, bytes, &io.wake), is_locked)
-                    .map_err(failed)?
-                    .with_keys(keys);
-                OnDisk::Ring(Box::new(self.open(device, io.transport, &io.wake)?))
-            }
-            Io::Threads => {
-                let device = patiently(|| log::threads(&self.path, bytes, &io.wake), is_locked)
-                    .map_err(failed)?
-                    .with_keys(keys);
-                OnDisk::Threads(Box::new(self.open(device, io.transport, &io.wake)?))
-            }
+        let device = match self.options.io {
+            Io::Glommio => patiently(|| log::ring(&self.path, bytes, &io.wake), is_locked)
+                .map(|device| ErasedDevice(Box::new(device.with_keys(keys)))),
+            Io::Threads => patiently(|| log::threads(&self.path, bytes, &io.wake), is_locked)
+                .map(|device| ErasedDevice(Box::new(device.with_keys(keys)))),
         };
+        let (device, transport) = (
+            device.map_err(failed)?,
+            ErasedTransport(Box::new(io.transport)),
+        );
         Ok(Hosted {
-            shard,
+            shard: Box::new(self.open(device, transport, &io.wake)?),
             reporter,
             core,
             notices,
@@ -308,17 +262,13 @@ where
     }
 }
 
-impl<M, F> Host<F>
-where
-    M: StateMachine + 'static,
-    F: Fn(GroupId, Limits) -> M + Send + 'static,
-{
-    fn open<D: Device, T: Transport>(
+impl<M: StateMachine + 'static> Host<M> {
+    fn open(
         self,
-        device: D,
-        transport: T,
+        device: ErasedDevice,
+        transport: ErasedTransport,
         wake: &Wake,
-    ) -> Result<Shard<D, T, M>, EngineError> {
+    ) -> Result<CoreShard<M>, EngineError> {
         let Layout { cores, groups, .. } = self.layout;
         let groups_on_core =
             usize::try_from(groups.div_ceil(u64::from(cores))).unwrap_or(usize::MAX);
