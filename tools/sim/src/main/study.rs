@@ -29,7 +29,7 @@ pub(crate) fn run(study: Study, arguments: &Arguments, planted: Planted) -> Exit
             let runs = flapping::RHYTHMS.map(|rhythm| flapping::run(seed, planted, rhythm));
             report(runs, output)
         }
-        _ => match atlas::topology("bank20x5", measured(arguments).as_deref(), 1) {
+        _ => match atlas::topology("bank20x5", arguments.rtt.clone().as_deref(), 1) {
             Ok(map) => report([scale::run(seed, planted, map, NODES)], output),
             Err(error) => usage(&full(&error)),
         },
