@@ -11,7 +11,7 @@ use sim::studies::jitter::Size;
 use sim::studies::{Study, flapping, jitter, scale};
 use sim::verdict::Broken;
 
-use crate::{full, measured, say, usage};
+use crate::{full, say, usage};
 
 /// Calm links, and links with ever longer delays.
 const JITTERS: [Size; 3] = [
@@ -29,7 +29,7 @@ pub(crate) fn run(study: Study, arguments: &Arguments, planted: Planted) -> Exit
             let runs = flapping::RHYTHMS.map(|rhythm| flapping::run(seed, planted, rhythm));
             report(runs, output)
         }
-        _ => match atlas::topology("bank20x5", arguments.rtt.clone().as_deref(), 1) {
+        _ => match atlas::topology("bank20x5", arguments.rtt.as_deref(), 1) {
             Ok(map) => report([scale::run(seed, planted, map, NODES)], output),
             Err(error) => usage(&full(&error)),
         },
