@@ -5,4 +5,5 @@
 
 #![doc(hidden)]
 
+pub mod executor;
 pub mod split_mix;
