@@ -29,7 +29,6 @@ mod making;
 pub(crate) mod names;
 mod old_chapter;
 mod pages;
-mod port;
 pub(crate) mod reader;
 pub(crate) mod sift;
 mod table;

@@ -19,8 +19,9 @@ mod payment;
 mod report;
 mod run;
 
-use std::pin::Pin;
-use std::task::{Context, Poll, Waker};
+use std::task::Poll;
+
+use foundation::executor::{self, LocalProcedure};
 
 use self::exchange::Exchange;
 pub use self::report::{Case, Entry, Leg, Obstacle, Outcome, Report};
@@ -76,7 +77,9 @@ pub enum Step {
 /// One reconciliation of all clusters of a map. Like the rest of the crate it does no I/O.
 pub struct Reconciler {
     exchange: Exchange,
-    run: Pin<Box<dyn Future<Output = Result<Report, Interrupted>>>>,
+    run: LocalProcedure<'static, Result<Report, Interrupted>>,
+    /// The token of the last round of requests.
+    round: u64,
 }
 
 impl Reconciler {
@@ -88,6 +91,7 @@ impl Reconciler {
         Self {
             exchange,
             run: Box::pin(run.finish()),
+            round: 0,
         }
     }
 
@@ -97,15 +101,13 @@ impl Reconciler {
     /// # Panics
     /// Panics if it is called again after it has returned [`Step::Done`].
     pub fn step(&mut self, answers: Vec<Option<Vec<u8>>>) -> Step {
-        self.exchange.deliver(answers);
-        match self
-            .run
-            .as_mut()
-            .poll(&mut Context::from_waker(Waker::noop()))
-        {
-            Poll::Ready(result) => Step::Done(result),
-            Poll::Pending => Step::Ask(self.exchange.take_asks()),
+        self.exchange.0.answer(self.round, answers);
+        if let Poll::Ready(result) = executor::poll(self.run.as_mut()) {
+            return Step::Done(result);
         }
+        let (round, asks) = self.exchange.0.next_request().unwrap_or_default();
+        self.round = round;
+        Step::Ask(asks)
     }
 
     /// Runs the reconciliation to its end with a function that answers each round of requests.

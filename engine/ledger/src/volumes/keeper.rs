@@ -25,10 +25,9 @@ mod store_scrub;
 mod storing;
 
 use core::convert::Infallible;
-use core::future::poll_fn;
-use core::task::{Context, Poll, Waker};
 use std::sync::Arc;
 
+use foundation::executor::{self, Answer, Port, Procedure, Shared, try_join_all};
 use raft::old_history::{Conditions, FileAnswer, FileOrder, INDEX_FILES, Report};
 
 use self::progress::{Part, Progress};
@@ -42,9 +41,7 @@ use crate::volumes::cache::PageCache;
 use crate::volumes::head::{Head, Summary};
 use crate::volumes::id_filter::IdFilter;
 use crate::volumes::losses::Losses;
-use crate::volumes::making::Shared;
 use crate::volumes::names::{CHILD_BITS, Counts, HEIGHTS, Volume};
-use crate::volumes::port::{self, Port, Task};
 use crate::volumes::reader::Reader;
 
 /// The nanoseconds after which a task repeats a step that has failed.
@@ -182,15 +179,21 @@ enum Restart {
 /// The handle through which the tasks reach their surroundings.
 #[derive(Clone)]
 struct Tasks {
-    port: Port,
+    /// The requests for files, each with the number of its file.
+    port: Port<(u64, FileOrder), FileAnswer>,
     state: Shared<State>,
     cache: PageCache,
 }
 
 impl Tasks {
+    /// Queues a request for a file at once, and returns the future of its answer.
+    fn request(&self, file: u64, order: FileOrder) -> Answer<(u64, FileOrder), FileAnswer> {
+        self.port.send((file, order))
+    }
+
     /// Waits until `look` returns something.
     async fn until<T>(&self, mut look: impl FnMut(&mut State) -> Option<T>) -> T {
-        poll_fn(|_| look(&mut self.state.lock()).map_or(Poll::Pending, Poll::Ready)).await
+        executor::until(|| look(&mut self.state.lock())).await
     }
 
     fn look<T>(&self, look: impl FnOnce(&mut State) -> T) -> T {
@@ -229,7 +232,7 @@ impl Tasks {
     async fn work(&self) -> Result<Infallible, Restart> {
         self.read_roots().await?;
         self.refill_unless_bounded().await;
-        let mut tasks: Vec<Task<'_, Result<Infallible, Restart>>> = vec![
+        let mut tasks: Vec<Procedure<'_, Result<Infallible, Restart>>> = vec![
             Box::pin(self.build_from_chapters()),
             Box::pin(self.verify_seals()),
             Box::pin(self.extend_filter()),
@@ -249,16 +252,18 @@ impl Tasks {
         for height in 1..=HEIGHTS {
             tasks.push(Box::pin(self.merge(height)));
             tasks.push(Box::pin(self.upload(height)));
-            tasks.extend(Part::ALL.map(|part| Box::pin(self.fill(height, part)) as Task<'_, _>));
+            tasks.extend(
+                Part::ALL.map(|part| Box::pin(self.fill(height, part)) as Procedure<'_, _>),
+            );
         }
-        port::all(tasks).await.map(|ended| ended[0])
+        try_join_all(tasks).await.map(|ended| ended[0])
     }
 }
 
 /// The keeper of one group's volumes.
 pub(crate) struct Keeper {
     tasks: Tasks,
-    running: Task<'static, Infallible>,
+    running: Procedure<'static, Infallible>,
     /// The number of resets that the reader has followed.
     resets: u64,
 }
@@ -266,7 +271,7 @@ pub(crate) struct Keeper {
 impl Keeper {
     pub(crate) fn new(reader: &Reader) -> Self {
         let tasks = Tasks {
-            port: Port::new(port::Queues::default()),
+            port: Port::default(),
             state: Shared::new(State::default()),
             cache: reader.cache.clone(),
         };
@@ -290,11 +295,14 @@ impl Keeper {
             && version != seen
         {
             seen = version;
-            _ = (self.running.as_mut()).poll(&mut Context::from_waker(Waker::noop()));
+            _ = executor::poll(self.running.as_mut());
         }
-        let port = &mut self.tasks.port.lock();
-        (reader.loader.get_mut()).advance(conditions, |file, order| port.order(file, order));
-        orders.append(&mut port.orders);
+        let tasks = &self.tasks;
+        // The loader is no procedure, and recognizes its answers by their tokens.
+        let request = |file, order| tasks.request(file, order).token();
+        reader.loader.get_mut().advance(conditions, request);
+        let requests = tasks.port.take_requests().into_iter();
+        orders.extend(requests.map(|(token, (file, order))| (token, file, order)));
     }
 
     /// Exchanges the news between the ledger and the tasks, and returns the version of their state.
@@ -346,7 +354,7 @@ impl Keeper {
         let loader = reader.loader.get_mut();
         match loader.has_asked(token) {
             true => loader.answer(token, answer, reader.owner, &mut reader.cache.lock()),
-            false => self.tasks.port.lock().answer(token, answer),
+            false => self.tasks.port.answer(token, answer),
         }
     }
 

@@ -2,8 +2,6 @@
 //!
 //! The same chapters always yield the same bytes.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
 use raft::state_machine::ChapterWork;
 use rows::BLOCK_ROWS;
 use xxhash_rust::xxh3::Xxh3;
@@ -35,25 +33,6 @@ pub(super) fn copy(pieces: Vec<Vec<u8>>) -> Box<dyn ChapterWork> {
         to.append(&mut pieces.next().unwrap_or_default());
         pieces.len() == 0
     }))
-}
-
-/// A value that work shares with the task that ordered it, which looks only when the work is done.
-pub(super) struct Shared<T>(Arc<Mutex<T>>);
-
-impl<T> Shared<T> {
-    pub(super) fn new(value: T) -> Self {
-        Self(Arc::new(Mutex::new(value)))
-    }
-
-    pub(super) fn lock(&self) -> MutexGuard<'_, T> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl<T> Clone for Shared<T> {
-    fn clone(&self) -> Self {
-        Self(Arc::clone(&self.0))
-    }
 }
 
 /// One piece of a table on its way from unsorted entries to pages.

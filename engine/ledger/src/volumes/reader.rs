@@ -11,6 +11,7 @@ use core::cell::{Cell, RefCell};
 use core::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
+use foundation::executor::Shared;
 use raft::old_history::Wait;
 
 use crate::chapter::event_row::{EventRow, RowKind};
@@ -22,7 +23,6 @@ use crate::volumes::head::{Head, Summary};
 use crate::volumes::id_filter::IdFilter;
 use crate::volumes::loader::{Loader, Missed, Wanted};
 use crate::volumes::losses::Losses;
-use crate::volumes::making::Shared;
 use crate::volumes::names::{CHILDREN, Table, Volume};
 pub(crate) use crate::volumes::old_chapter::OldChapter;
 use crate::volumes::pages::{Check, Page};

@@ -5,10 +5,11 @@
 
 use std::sync::Arc;
 
+use foundation::executor::Shared;
+
 use crate::memory::prefetch::prefetch;
 use crate::records::mutants::{Mutant, is_planted};
 use crate::volumes::head::{Head, IdRange};
-use crate::volumes::making::Shared;
 use crate::volumes::names::Table;
 use crate::volumes::pages::Page;
 use crate::volumes::reader::Reader;

@@ -1,11 +1,8 @@
-//! The mailbox through which a reconciliation, which is an `async` procedure, reaches the groups.
+//! The port through which a reconciliation, which is an `async` procedure, reaches the groups.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::future::poll_fn;
-use std::rc::Rc;
-use std::task::Poll;
 
+use foundation::executor::Port;
 use ledger::limits::EVENTS_MAX;
 use zerocopy::{FromBytes, Immutable, IntoBytes};
 
@@ -16,36 +13,18 @@ use crate::reconcile::Interrupted;
 /// The elements of requests or replies, by the address of their group.
 pub(super) type ByGroup<T> = BTreeMap<u64, Vec<T>>;
 
-/// The requests of the current round, and their answers. Clones share them.
+/// The port for rounds of requests, which get one answer or `None` for each. Clones share it.
 #[derive(Clone, Default)]
-pub(super) struct Exchange(Rc<RefCell<Round>>);
-
-#[derive(Default)]
-struct Round {
-    asks: Vec<Ask>,
-    answers: Vec<Option<Vec<u8>>>,
-}
+pub(super) struct Exchange(pub(super) Port<Vec<Ask>, Vec<Option<Vec<u8>>>>);
 
 impl Exchange {
-    pub(super) fn deliver(&self, answers: Vec<Option<Vec<u8>>>) {
-        self.0.borrow_mut().answers = answers;
-    }
-
-    pub(super) fn take_asks(&self) -> Vec<Ask> {
-        std::mem::take(&mut self.0.borrow_mut().asks)
-    }
-
     /// Sends one round of requests, and returns one answer or `None` for each.
     pub(super) async fn round(&self, asks: Vec<Ask>) -> Vec<Option<Vec<u8>>> {
         let count = asks.len();
-        self.0.borrow_mut().asks = asks;
-        let mut is_answered = count == 0;
-        poll_fn(|_| match std::mem::replace(&mut is_answered, true) {
-            true => Poll::Ready(()),
-            false => Poll::Pending,
-        })
-        .await;
-        let mut answers = std::mem::take(&mut self.0.borrow_mut().answers);
+        if count == 0 {
+            return Vec::new();
+        }
+        let mut answers = self.0.send(asks).await;
         answers.resize(count, None);
         answers
     }

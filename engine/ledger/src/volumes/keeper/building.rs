@@ -5,6 +5,7 @@
 use core::convert::Infallible;
 use std::sync::Arc;
 
+use foundation::executor::{Procedure, Shared, try_join_all};
 use raft::old_history::{FileOrder, INDEX_FILES, PEER_READ_BYTES, Source};
 
 use super::files::{Lack, files_of};
@@ -12,10 +13,9 @@ use super::progress::Part;
 use super::{RETRY_NS, Restart, State, Tasks};
 use crate::chapter::{Chapter, Name};
 use crate::volumes::head::{Head, Summary};
-use crate::volumes::making::{FirstVolume, Piece, Shared, Steps};
+use crate::volumes::making::{FirstVolume, Piece, Steps};
 use crate::volumes::names::{self, CHILD_BITS, CHILDREN, HEIGHTS, Table, Volume};
 use crate::volumes::pages::{Check, PAGE_BYTES};
-use crate::volumes::port::{self, Task};
 use crate::volumes::table::{self, Layout, SLOTS};
 
 /// The nanoseconds for which a start waits for the log to tell it again of an accepted loss.
@@ -232,8 +232,8 @@ impl Tasks {
         }
         let loads = volume
             .chapters()
-            .map(|ordinal| Box::pin(self.load_chapter(ordinal)) as Task<'_, _>);
-        let loads = port::all(loads.collect());
+            .map(|ordinal| Box::pin(self.load_chapter(ordinal)) as Procedure<'_, _>);
+        let loads = try_join_all(loads.collect());
         self.write_first(volume, previous, loads.await?).await
     }
 
@@ -257,12 +257,12 @@ impl Tasks {
             }
         }
         let making = Shared::new(FirstVolume::new(volume.ordinal, chapters, previous));
-        let mut writes: Vec<Task<'_, _>> = Vec::new();
+        let mut writes: Vec<Procedure<'_, _>> = Vec::new();
         for table in [Table::Fields, Table::Ids] {
             let making = making.clone();
             let work =
                 Steps(move |budget, to: &mut Vec<u8>| making.lock().write(table, budget, to));
-            writes.push(Box::pin(self.port.ask(
+            writes.push(Box::pin(self.request(
                 volume.piece_file(table, 0),
                 FileOrder::Write(Box::new(work)),
             )));
@@ -273,10 +273,9 @@ impl Tasks {
             true
         });
         writes.push(Box::pin(
-            self.port
-                .ask(volume.head_file(), FileOrder::Write(Box::new(work))),
+            self.request(volume.head_file(), FileOrder::Write(Box::new(work))),
         ));
-        port::all(writes).await.map_err(|_| Lack::Failed)?;
+        try_join_all(writes).await.map_err(|_| Lack::Failed)?;
         let making = &mut *making.lock();
         let head = Head::parse(volume, &making.head());
         let head = head.ok_or(making.damaged.map_or(Lack::Failed, Lack::Lost))?;
@@ -370,11 +369,11 @@ impl Tasks {
             summary.has_common_values &= child.has_common_values;
         }
         let merges = [Table::Ids, Table::Fields];
-        let merges =
-            merges.map(|table| Box::pin(self.merge_table(volume, &children, table)) as Task<'_, _>);
+        let merges = merges
+            .map(|table| Box::pin(self.merge_table(volume, &children, table)) as Procedure<'_, _>);
         summary
             .tables
-            .copy_from_slice(&port::all(merges.into()).await?);
+            .copy_from_slice(&try_join_all(merges.into()).await?);
         let head = Head {
             volume,
             summary,
@@ -412,9 +411,9 @@ impl Tasks {
         for number in 0..layout.pieces() {
             let keys = table::keys_of(piece_bits, number);
             let reads = children.iter().enumerate().map(|(at, child)| {
-                Box::pin(self.read_keys((volume.child(at), child), table, keys)) as Task<'_, _>
+                Box::pin(self.read_keys((volume.child(at), child), table, keys)) as Procedure<'_, _>
             });
-            let reads = port::all(reads.collect());
+            let reads = try_join_all(reads.collect());
             let read: Vec<Vec<Vec<u8>>> = reads.await?;
             let mut read = read.into_iter().enumerate();
             let piece = Shared::new(Piece::after(layout));
@@ -430,7 +429,7 @@ impl Tasks {
                     .write((volume, seal), (table, number), budget, to),
             });
             let file = volume.piece_file(table, number);
-            let write = self.port.ask(file, FileOrder::Write(Box::new(work)));
+            let write = self.request(file, FileOrder::Write(Box::new(work)));
             write.await.map_err(|_| Lack::Failed)?;
             let piece = &mut *piece.lock();
             self.cache_piece(file, piece);

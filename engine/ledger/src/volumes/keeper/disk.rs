@@ -7,6 +7,7 @@
 use core::convert::Infallible;
 use std::sync::Arc;
 
+use foundation::executor::{Procedure, try_join_all};
 use raft::old_history::{INDEX_FILES, Source};
 
 use super::files::{FILES_AT_ONCE, Lack, bytes_of, files_of};
@@ -16,7 +17,6 @@ use crate::records::mutants::{Mutant, is_planted};
 use crate::volumes::head::Head;
 use crate::volumes::names::{CHILD_BITS, Counts, HEIGHTS, Table, Volume};
 use crate::volumes::pages::{Check, PAGE_BYTES};
-use crate::volumes::port::{self, Task};
 
 const SECOND_NS: u64 = 1_000_000_000;
 
@@ -170,11 +170,11 @@ impl Tasks {
         let (volume, mut fetched) = (head.volume, 0);
         let mut files = self.remaining_files(head, part).peekable();
         while files.peek().is_some() {
-            let mut fetches: Vec<Task<'_, _>> = Vec::new();
+            let mut fetches: Vec<Procedure<'_, _>> = Vec::new();
             for (file, check) in files.by_ref().take(FILES_AT_ONCE) {
                 fetches.push(Box::pin(self.fetch(volume, (file, check), depth)));
             }
-            fetched += port::all(fetches).await?.into_iter().sum::<u64>();
+            fetched += try_join_all(fetches).await?.into_iter().sum::<u64>();
         }
         let seal = Some(head.summary.seal.get());
         if part == Part::Ids && self.head_from(Source::Disk, volume, seal).await.is_err() {

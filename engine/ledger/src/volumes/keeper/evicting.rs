@@ -9,6 +9,7 @@
 use core::convert::Infallible;
 use std::sync::Arc;
 
+use foundation::executor::{Procedure, try_join_all};
 use raft::old_history::{FileOrder, INDEX_FILES};
 
 use super::files::{FILES_AT_ONCE, Lack, bytes_of};
@@ -18,7 +19,6 @@ use crate::records::mutants::{Mutant, is_planted};
 use crate::volumes::head::Head;
 use crate::volumes::names::Volume;
 use crate::volumes::pages::Check;
-use crate::volumes::port::{self, Task};
 
 fn trusts_store() -> bool {
     is_planted(Mutant::EvictsOnTrust) || is_planted(Mutant::EvictsUnstored)
@@ -112,11 +112,11 @@ impl Tasks {
         let files = self.remaining_files(head, part);
         let mut files = files.map(|(file, check)| (file, Some(check))).chain(own);
         loop {
-            let mut removals: Vec<Task<'_, _>> = Vec::new();
+            let mut removals: Vec<Procedure<'_, _>> = Vec::new();
             for (file, check) in files.by_ref().take(FILES_AT_ONCE) {
                 removals.push(Box::pin(self.remove_file(head, file, check)));
             }
-            if port::all(removals).await?.is_empty() {
+            if try_join_all(removals).await?.is_empty() {
                 return Ok(());
             }
         }
@@ -149,7 +149,7 @@ impl Tasks {
         } else if must_stay() {
             return Err(Lack::Failed);
         }
-        _ = self.port.ask(file, FileOrder::Remove).await;
+        _ = self.request(file, FileOrder::Remove).await;
         Ok(())
     }
 

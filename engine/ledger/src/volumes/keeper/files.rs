@@ -142,19 +142,15 @@ impl Tasks {
             offset,
             bytes,
         };
-        self.port
-            .ask(file, read)
-            .await
-            .map_err(|error| match error {
-                FileError::Missing => Lack::Lost(file),
-                _ => Lack::Failed,
-            })
+        self.request(file, read).await.map_err(|error| match error {
+            FileError::Missing => Lack::Lost(file),
+            _ => Lack::Failed,
+        })
     }
 
     pub(super) async fn write(&self, file: u64, pieces: Vec<Vec<u8>>) -> Result<(), Lack> {
         let written = self
-            .port
-            .ask(file, FileOrder::Write(making::copy(pieces)))
+            .request(file, FileOrder::Write(making::copy(pieces)))
             .await;
         written.map(drop).map_err(|_| Lack::Failed)
     }

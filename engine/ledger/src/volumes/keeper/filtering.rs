@@ -5,14 +5,14 @@
 use core::convert::Infallible;
 use std::sync::Arc;
 
+use foundation::executor::{Procedure, Shared, try_join_all};
+
 use super::files::{Lack, files_of};
 use super::progress::Part;
 use super::{Restart, State, Tasks};
 use crate::volumes::head::Head;
 use crate::volumes::id_filter::IdFilter;
-use crate::volumes::making::Shared;
 use crate::volumes::pages::PAGE_BYTES;
-use crate::volumes::port::{self, Task};
 use crate::volumes::table;
 
 /// The number of keys by which the prefetching of blocks runs ahead.
@@ -81,11 +81,11 @@ impl Tasks {
             add_pages(&mut filter.lock(), &first);
             let starts = Vec::from_iter((run as u64..end).step_by(run));
             for starts in starts.chunks(READS_AT_ONCE) {
-                let mut reads: Vec<Task<'_, _>> = Vec::new();
+                let mut reads: Vec<Procedure<'_, _>> = Vec::new();
                 for start in starts {
                     reads.push(Box::pin(self.load_pages(file, &check, *start)));
                 }
-                for pages in port::all(reads).await? {
+                for pages in try_join_all(reads).await? {
                     add_pages(&mut filter.lock(), &pages);
                 }
             }

@@ -159,7 +159,7 @@ impl Tasks {
     /// Returns whether the progress is on the disk now.
     pub(super) async fn write_progress(&self, progress: Progress) -> bool {
         let write = FileOrder::Write(making::copy(vec![progress.encode()]));
-        self.port.ask(PROGRESS_FILE, write).await.is_ok()
+        self.request(PROGRESS_FILE, write).await.is_ok()
     }
 
     pub(super) async fn save_progress(&self) -> Result<Infallible, Restart> {

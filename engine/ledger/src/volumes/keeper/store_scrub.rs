@@ -212,7 +212,7 @@ impl Tasks {
     }
 
     async fn list(&self, first: u64) -> Result<Listing, Lack> {
-        let answer = self.port.ask(first, FileOrder::List).await;
+        let answer = self.request(first, FileOrder::List).await;
         let bytes = answer.map_err(|_| Lack::Failed)?;
         let mut numbers = bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes);
         let end = numbers.next().ok_or(Lack::Failed)?;

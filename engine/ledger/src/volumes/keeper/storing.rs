@@ -5,6 +5,7 @@
 
 use core::convert::Infallible;
 
+use foundation::executor::{Procedure, try_join_all};
 use raft::old_history::{FileOrder, INDEX_FILES, Source};
 
 use super::files::{FILES_AT_ONCE, Lack};
@@ -12,7 +13,6 @@ use super::progress::Part;
 use super::{RETRY_NS, Restart, State, Tasks};
 use crate::volumes::names::{CHILD_BITS, Counts, HEIGHTS, Volume};
 use crate::volumes::pages::Check;
-use crate::volumes::port::{self, Task};
 
 impl State {
     /// Returns the first volume of this height that the store lacks, if it could be uploaded.
@@ -112,11 +112,11 @@ impl Tasks {
         let [rows, ids] = Part::ALL.map(|part| self.remaining_files(&head, part));
         let mut files = rows.chain(ids);
         loop {
-            let mut uploads: Vec<Task<'_, _>> = Vec::new();
+            let mut uploads: Vec<Procedure<'_, _>> = Vec::new();
             for (file, check) in files.by_ref().take(FILES_AT_ONCE) {
                 uploads.push(Box::pin(self.upload_file(volume, file, check)));
             }
-            if port::all(uploads).await?.is_empty() {
+            if try_join_all(uploads).await?.is_empty() {
                 break;
             }
         }
@@ -153,7 +153,7 @@ impl Tasks {
     }
 
     pub(super) async fn store(&self, file: u64, pieces: Vec<Vec<u8>>) -> Result<(), Lack> {
-        let stored = self.port.ask(file, FileOrder::Upload(pieces)).await;
+        let stored = self.request(file, FileOrder::Upload(pieces)).await;
         stored.map(drop).map_err(|_| Lack::Failed)
     }
 }
