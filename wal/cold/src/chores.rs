@@ -16,12 +16,16 @@
 //! - A failed run is counted, and is repeated after the next interval.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::mem::swap;
 use std::sync::Arc;
+use std::task::Poll;
+
+use foundation::executor::Shared;
 
 use crate::jobs::JobError;
+use crate::jobs::download::Depth;
 use crate::jobs::publish::{Bounds, Change, Wanted};
 use crate::jobs::sweep::Swept;
-use crate::jobs::upload::{File, Resume};
 use crate::limits::{CHORES_MAX, MERGES_PER_RUN, PACED_MAX};
 use crate::manifest::{Manifest, Retention, Stored};
 use crate::merging::joinable;
@@ -29,7 +33,8 @@ use crate::name::{ContentHash, Segment};
 use crate::offload::{GRACE, Offloads};
 use crate::reader::Bytes;
 use crate::store::ObjectStore;
-use crate::tier::{Ending, Finished, JobId, Tier, TierBusy, stored};
+use crate::tier::{Ending, Finished, stored};
+use crate::workflow::{Context, Scope, Workflow};
 
 /// A function that merges the files of adjacent segments into one. It returns `None` if they cannot
 /// be merged.
@@ -75,63 +80,19 @@ pub struct ChoreCounts {
     pub swept: Swept,
 }
 
-enum ChoreStage {
-    /// The newest manifest is being read.
-    Read,
-    Expire,
-    Fetch {
-        parts: Vec<Stored>,
-        files: Vec<Bytes>,
-    },
-    Store {
-        segment: Segment,
-        file: File,
-        retention: Retention,
-        parts: usize,
-    },
-    /// The merged segment is being added to the manifest, where it replaces this many segments.
-    Publish(Stored, usize),
-    Sweep,
-}
-
-struct Doing {
-    group: u64,
-    /// The number of segments in the manifest before the expired ones were removed.
-    named: u64,
-    /// The first index of the segments that were merged in this run.
-    merged: Option<u64>,
-    merges: u32,
-    stage: ChoreStage,
-    job: Option<JobId>,
-    /// The manifest whose segments are merged. It must be read before the merged file is uploaded.
-    manifest: Manifest,
-}
-
-/// The scheduler of the chores of all groups. There is one per store.
-pub struct Chores {
+/// The part of [`Chores`] that a run borrows for the length of each poll.
+struct ChoreState {
     plan: Plan,
-    waiting: VecDeque<u64>,
-    /// The second at which each group's chores were last queued. When the map is full, the groups
-    /// that are due again are removed.
-    last: BTreeMap<u64, u64>,
     /// The highest index that may expire, for each group that has such a limit.
     expiry_limits: BTreeMap<u64, u64>,
-    doing: Option<Doing>,
     counts: ChoreCounts,
-    paced_max: usize,
 }
 
-impl Chores {
-    /// Creates the scheduler with these settings.
-    #[must_use]
-    pub const fn new(plan: Plan) -> Self {
+impl ChoreState {
+    const fn new(plan: Plan) -> Self {
         Self {
             plan,
-            waiting: VecDeque::new(),
-            last: BTreeMap::new(),
             expiry_limits: BTreeMap::new(),
-            doing: None,
-            paced_max: PACED_MAX,
             counts: ChoreCounts {
                 done: 0,
                 failed: 0,
@@ -147,18 +108,45 @@ impl Chores {
             },
         }
     }
+}
+
+/// The workflow of one group, and the slot through which it borrows the state.
+type Run = (Workflow<Result<(), JobError>>, Shared<ChoreState>);
+
+/// The scheduler of the chores of all groups. There is one per store.
+pub struct Chores {
+    state: ChoreState,
+    waiting: VecDeque<u64>,
+    /// The second at which each group's chores were last queued. When the map is full, the groups
+    /// that are due again are removed.
+    last: BTreeMap<u64, u64>,
+    running: Option<Run>,
+    paced_max: usize,
+}
+
+impl Chores {
+    /// Creates the scheduler with these settings.
+    #[must_use]
+    pub const fn new(plan: Plan) -> Self {
+        Self {
+            state: ChoreState::new(plan),
+            waiting: VecDeque::new(),
+            last: BTreeMap::new(),
+            running: None,
+            paced_max: PACED_MAX,
+        }
+    }
 
     /// Queues a group's chores if they are due. The group's leader may call this as often as it
     /// likes.
     pub fn tend(&mut self, group: u64, second: u64) {
-        let last = self.last.get(&group);
+        let (last, every) = (self.last.get(&group), self.state.plan.every);
         // A clock that has gone back must not suspend the chores.
-        let is_due = last.is_none_or(|last| second.abs_diff(*last) >= self.plan.every);
+        let is_due = last.is_none_or(|last| second.abs_diff(*last) >= every);
         if !is_due || self.waiting.len() >= CHORES_MAX {
             return;
         }
         if self.last.len() >= self.paced_max {
-            let every = self.plan.every;
             self.last.retain(|_, last| second.abs_diff(*last) < every);
         }
         // The map has space for all groups of a node. If it were full anyway, further groups would
@@ -173,234 +161,172 @@ impl Chores {
     /// newest one, with which a leader compares its log. `None` removes this limit.
     pub fn limit_expiry(&mut self, group: u64, upto: Option<u64>) {
         match upto {
-            Some(upto) => self.expiry_limits.insert(group, upto),
-            None => self.expiry_limits.remove(&group),
+            Some(upto) => self.state.expiry_limits.insert(group, upto),
+            None => self.state.expiry_limits.remove(&group),
         };
     }
 
-    /// Starts the next job, unless one is running. `second` is the Unix time.
-    pub(crate) fn go_on<S: ObjectStore>(&mut self, offloads: &mut Offloads<S>, second: u64) {
-        if self.doing.is_none() {
-            self.doing = self.waiting.pop_front().map(|group| Doing {
+    /// Advances the current run, and starts the next one when it ends. `second` is the Unix time.
+    pub(crate) fn advance<S: ObjectStore>(&mut self, offloads: &mut Offloads<S>, second: u64) {
+        while let Some((workflow, state)) = self.running.take().or_else(|| self.start_next()) {
+            swap(&mut self.state, &mut state.lock());
+            let progress = offloads.poll(&workflow, second);
+            swap(&mut self.state, &mut state.lock());
+            match progress {
+                Poll::Ready(Ok(())) => self.state.counts.done += 1,
+                Poll::Ready(Err(_)) => self.state.counts.failed += 1,
+                Poll::Pending => {
+                    offloads.note_upload(&workflow.scope, second);
+                    self.running = Some((workflow, state));
+                    return;
+                }
+            }
+        }
+    }
+
+    fn start_next(&mut self) -> Option<Run> {
+        let group = self.waiting.pop_front()?;
+        let shared = Shared::new(ChoreState::new(Plan::usual()));
+        let state = shared.clone();
+        let workflow = Workflow::new(|scope| {
+            GroupChores {
+                scope,
+                state,
                 group,
-                named: 0,
-                merged: None,
-                merges: 0,
-                stage: ChoreStage::Read,
-                job: None,
-                manifest: Manifest::empty(group),
-            });
-        }
-        let Some(doing) = self.doing.as_mut().filter(|doing| doing.job.is_none()) else {
-            return;
-        };
-        let known = offloads.known(doing.group).cloned();
-        let known = known.unwrap_or_else(|| Manifest::empty(doing.group));
-        // If the tier is busy, the next call tries again.
-        let resume = match &doing.stage {
-            ChoreStage::Store { segment, .. } => offloads.resume_of(segment),
-            _ => None,
-        };
-        let limit = self.expiry_limits.get(&doing.group);
-        let before_last = known.last_index().saturating_sub(1);
-        let bounds = Bounds {
-            expires_upto: limit.map_or(u64::MAX, |upto| before_last.min(*upto)),
-            ..Bounds::NONE
-        };
-        doing.job = doing
-            .begin(offloads.tier(), (known, bounds), resume, &self.plan, second)
-            .ok();
+            }
+            .run()
+        });
+        Some((workflow, shared))
     }
 
-    /// Returns the job that uploads a merged file, while that job runs.
-    pub(crate) fn upload(&self) -> Option<JobId> {
-        let doing = self.doing.as_ref()?;
-        let is_stored = matches!(doing.stage, ChoreStage::Store { .. });
-        doing.job.filter(|_| is_stored)
-    }
-
-    /// Handles a finished job of the tier. Returns the job's result unchanged if it does not belong
-    /// to the chores.
-    pub(crate) fn ended<S: ObjectStore>(
-        &mut self,
-        offloads: &mut Offloads<S>,
-        (id, result): Ending,
-        second: u64,
-    ) -> Option<Ending> {
-        let is_ours = |doing: &mut Doing| doing.job == Some(id);
-        let Some(mut doing) = self.doing.take_if(is_ours) else {
-            return Some((id, result));
-        };
-        doing.job = None;
-        match self.next(&mut doing, offloads, result, second) {
-            Ok(Some(stage)) => {
-                doing.stage = stage;
-                self.doing = Some(doing);
-            }
-            Ok(None) => self.counts.done += 1,
-            Err(_) => self.counts.failed += 1,
-        }
-        None
-    }
-
-    fn next<S: ObjectStore>(
-        &mut self,
-        doing: &mut Doing,
-        offloads: &mut Offloads<S>,
-        result: Result<Finished, JobError>,
-        second: u64,
-    ) -> Result<Option<ChoreStage>, JobError> {
-        let stage = std::mem::replace(&mut doing.stage, ChoreStage::Sweep);
-        match (stage, result?) {
-            (ChoreStage::Read, Finished::Published(manifest))
-                if doing.merges == 0 && manifest.has_expired(second) =>
-            {
-                doing.named = manifest.segment_count();
-                offloads.remember(manifest);
-                Ok(Some(ChoreStage::Expire))
-            }
-            (stage @ (ChoreStage::Read | ChoreStage::Expire), Finished::Published(manifest)) => {
-                if matches!(stage, ChoreStage::Expire) {
-                    self.counts.expired += doing.named.saturating_sub(manifest.segment_count());
-                }
-                let parts = joinable(&manifest, self.plan.merge_bytes).to_vec();
-                doing.manifest.clone_from(&manifest);
-                offloads.remember(manifest);
-                if parts.is_empty() {
-                    return Ok(Some(ChoreStage::Sweep));
-                }
-                let files = Vec::new();
-                Ok(Some(ChoreStage::Fetch { parts, files }))
-            }
-            (ChoreStage::Fetch { parts, mut files }, Finished::Downloaded(_, file)) => {
-                files.push(Arc::new(file));
-                if files.len() < parts.len() {
-                    return Ok(Some(ChoreStage::Fetch { parts, files }));
-                }
-                Ok(Some(self.merge(&parts, &files, &doing.manifest)))
-            }
-            (
-                ChoreStage::Store {
-                    retention, parts, ..
-                },
-                Finished::Uploaded(segment),
-            ) => {
-                offloads.note_stored(&segment);
-                let put = Stored { segment, retention };
-                Ok(Some(ChoreStage::Publish(put, parts)))
-            }
-            (ChoreStage::Publish(put, parts), Finished::Published(manifest)) => {
-                let is_merged = manifest.names(&put.segment);
-                offloads.remember(manifest);
-                Ok(Some(self.after_merge(
-                    doing,
-                    is_merged.then_some((put.segment.first, parts)),
-                )))
-            }
-            (ChoreStage::Sweep, Finished::Swept(swept)) => {
-                let counts = &mut self.counts.swept;
-                counts.named += swept.named;
-                counts.deleted += swept.deleted;
-                counts.young += swept.young;
-                counts.locked += swept.locked;
-                counts.snapshots += swept.snapshots;
-                Ok(None)
-            }
-            _ => Err(JobError::Confused),
-        }
-    }
-
-    /// Counts a merge, given as its first index and its number of parts, and returns the next stage.
-    /// `None` means that another writer was faster.
-    fn after_merge(&mut self, doing: &mut Doing, merge: Option<(u64, usize)>) -> ChoreStage {
-        let Some((first, parts)) = merge else {
-            return ChoreStage::Sweep;
-        };
-        self.counts.joined += parts as u64;
-        doing.merged = Some(doing.merged.map_or(first, |earlier| earlier.min(first)));
-        doing.merges += 1;
-        match doing.merges < MERGES_PER_RUN {
-            true => ChoreStage::Read,
-            false => ChoreStage::Sweep,
-        }
-    }
-
-    /// Merges the downloaded segments and returns the next stage: the upload, or the sweep if they
-    /// cannot be merged.
-    fn merge(&self, parts: &[Stored], files: &[Bytes], manifest: &Manifest) -> ChoreStage {
-        let (Some(first), Some(last)) = (parts.first(), parts.last()) else {
-            return ChoreStage::Sweep;
-        };
-        let Some(file) = (self.plan.merge)(files) else {
-            return ChoreStage::Sweep;
-        };
-        let segment = Segment {
-            group: first.segment.group,
-            first: first.segment.first,
-            last: last.segment.last,
-            bytes: file.len() as u64,
-            hash: ContentHash::of(&file),
-            copy: 0,
-        };
-        let ends = parts.iter().filter_map(|part| part.retention.end()).max();
-        let retention = match (first.retention, ends) {
-            (Retention::Until(_), Some(end)) => Retention::Until(end),
-            (Retention::Locked(_), Some(end)) => Retention::Locked(end),
-            _ => Retention::Keep,
-        };
-        ChoreStage::Store {
-            segment: manifest.free_name(segment, None),
-            file: Arc::new(file),
-            retention,
-            parts: parts.len(),
+    /// Takes the result of a job of the tier, if that job belongs to the chores.
+    pub(crate) fn deliver(&self, ending: Ending) {
+        if let Some((workflow, _)) = &self.running {
+            workflow.deliver(ending);
         }
     }
 
     /// Returns whether no chores are running or queued.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.doing.is_none() && self.waiting.is_empty()
+        self.running.is_none() && self.waiting.is_empty()
     }
 
     /// Returns the counters.
     #[must_use]
     pub const fn counts(&self) -> ChoreCounts {
-        self.counts
+        self.state.counts
     }
 }
 
-impl Doing {
-    fn begin<S: ObjectStore>(
-        &self,
-        tier: &mut Tier<S>,
-        (known, bounds): (Manifest, Bounds),
-        resume: Option<Resume>,
-        plan: &Plan,
-        second: u64,
-    ) -> Result<JobId, TierBusy> {
-        let wanted = Wanted::Joinable(plan.merge_bytes);
-        match &self.stage {
-            ChoreStage::Read => tier.publish_for(Change::Read, known, wanted),
-            ChoreStage::Expire => {
-                tier.publish_within(Change::Expire(second), known, wanted, bounds)
+/// The workflow of one run of a group's chores.
+struct GroupChores {
+    scope: Scope,
+    state: Shared<ChoreState>,
+    group: u64,
+}
+
+impl GroupChores {
+    async fn run(self) -> Result<(), JobError> {
+        let merge_bytes = self.state.lock().plan.merge_bytes;
+        let grace = self.state.lock().plan.grace;
+        // The first index of the segments that this run has merged.
+        let mut merged: Option<u64> = None;
+        for merges in 0..MERGES_PER_RUN {
+            let mut manifest = self
+                .scope
+                .read(self.group, Wanted::Joinable(merge_bytes))
+                .await?;
+            let second = self.scope.lock().second;
+            if merges == 0 && manifest.has_expired(second) {
+                manifest = self.expire(manifest.segment_count(), merge_bytes).await?;
             }
-            ChoreStage::Fetch { parts, files } => tier.download(parts[files.len()].segment),
-            ChoreStage::Store {
-                segment,
-                file,
-                retention,
-                ..
-            } => {
-                let locked = retention.locked_at(second);
-                tier.upload_locked(*segment, file.clone(), resume, locked)
+            let parts = joinable(&manifest, merge_bytes);
+            if parts.is_empty() || !self.merge(parts, &manifest).await? {
+                break;
             }
-            ChoreStage::Publish(put, _) => {
-                let change = stored(put.segment, put.retention);
-                let indexes = put.segment.first..=put.segment.last;
-                tier.publish_around(change, self.manifest.clone(), indexes)
-            }
-            ChoreStage::Sweep => tier.sweep_part(self.group, second, plan.grace, self.merged),
+            self.state.lock().counts.joined += parts.len() as u64;
+            merged = Some(parts[0].segment.first.min(merged.unwrap_or(u64::MAX)));
         }
+        let sweep = |context: &mut Context| {
+            let before = context.second.saturating_sub(grace);
+            context.jobs.sweep_part(self.group, before, merged)
+        };
+        let Finished::Swept(swept) = self.scope.run(sweep).await? else {
+            return Err(JobError::Confused);
+        };
+        let sum = &mut self.state.lock().counts.swept;
+        sum.named += swept.named;
+        sum.deleted += swept.deleted;
+        sum.young += swept.young;
+        sum.locked += swept.locked;
+        sum.snapshots += swept.snapshots;
+        Ok(())
+    }
+
+    /// Removes the expired segments from the manifest, which has `named` segments before that.
+    async fn expire(&self, named: u64, merge_bytes: u64) -> Result<Manifest, JobError> {
+        let start = |context: &mut Context| {
+            let known = context.known.manifest(self.group);
+            let limit = self.state.lock().expiry_limits.get(&self.group).copied();
+            let before_last = known.last_index().saturating_sub(1);
+            let bounds = Bounds {
+                expires_upto: limit.map_or(u64::MAX, |upto| before_last.min(upto)),
+                ..Bounds::NONE
+            };
+            let (change, wanted) = (
+                Change::Expire(context.second),
+                Wanted::Joinable(merge_bytes),
+            );
+            context.jobs.publish(change, known, wanted, bounds)
+        };
+        let manifest = self.scope.manifest(start).await?;
+        self.state.lock().counts.expired += named.saturating_sub(manifest.segment_count());
+        self.scope.lock().known.remember(manifest.clone());
+        Ok(manifest)
+    }
+
+    /// Replaces these segments of `manifest` by one. Returns false if their files cannot be merged,
+    /// or if another writer was faster.
+    async fn merge(&self, parts: &[Stored], manifest: &Manifest) -> Result<bool, JobError> {
+        let mut files: Vec<Bytes> = Vec::new();
+        for part in parts {
+            files.push(Arc::new(
+                self.scope.download(part.segment, Depth::Keep).await?,
+            ));
+        }
+        let Some(file) = (self.state.lock().plan.merge)(&files) else {
+            return Ok(false);
+        };
+        drop(files);
+        let (first, last) = (parts[0].segment.first, parts[parts.len() - 1].segment.last);
+        let merged = Segment {
+            group: self.group,
+            first,
+            last,
+            bytes: file.len() as u64,
+            hash: ContentHash::of(&file),
+            copy: 0,
+        };
+        let ends = parts.iter().filter_map(|part| part.retention.end()).max();
+        let retention = match (parts[0].retention, ends) {
+            (Retention::Until(_), Some(end)) => Retention::Until(end),
+            (Retention::Locked(_), Some(end)) => Retention::Locked(end),
+            _ => Retention::Keep,
+        };
+        let segment = manifest.free_name(merged, None);
+        self.scope
+            .upload(segment, Arc::new(file), |_| retention)
+            .await?;
+        // The edit must start from a manifest that was read before the upload.
+        let put = |context: &mut Context| {
+            let (change, wanted) = (stored(segment, retention), Wanted::Range(first, last));
+            (context.jobs).publish(change, manifest.clone(), wanted, Bounds::NONE)
+        };
+        let newest = self.scope.manifest(put).await?;
+        let is_merged = newest.names(&segment);
+        self.scope.lock().known.remember(newest);
+        Ok(is_merged)
     }
 }
 

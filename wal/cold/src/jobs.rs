@@ -1,9 +1,11 @@
 //! Jobs: operations on the object store that consist of a sequence of tasks (single requests).
 //!
-//! - A job is a deterministic state machine without a clock, threads or random numbers. The tier
-//!   retries tasks that fail temporarily, so a job sees only final results.
+//! - A job is a deterministic `async` procedure without threads or random numbers. Tasks that fail
+//!   temporarily are retried for it, so it sees only final results.
 //! - A job can be abandoned at any point and started again. Its earlier work does no harm, and the
 //!   new job finds it.
+//! - The tier runs the procedures themselves. The types that implement [`Job`] let another caller
+//!   run one step by step.
 
 pub mod abort;
 pub mod download;
@@ -13,6 +15,7 @@ pub mod lock_of;
 mod opening;
 mod prune;
 pub mod publish;
+mod stepper;
 pub mod sweep;
 pub mod upload;
 
@@ -74,7 +77,7 @@ impl From<KeyError> for JobError {
     }
 }
 
-/// A state machine that performs one operation on the store through a sequence of tasks.
+/// An operation on the store whose caller performs its tasks, one at a time.
 pub trait Job {
     /// The result of a successful job.
     type Output;

@@ -62,5 +62,14 @@ pub mod retry;
 pub mod rewrap;
 pub mod scheduler;
 pub mod store;
+mod store_port;
 pub mod tier;
 mod unfinished;
+mod workflow;
+
+/// The items that only Quorate's own crates use.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::jobs::download::Depth;
+    pub use crate::store_port::StorePort;
+}

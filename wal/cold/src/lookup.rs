@@ -10,10 +10,13 @@
 //! - If a segment has disappeared, it was merged or has expired, so the manifest is read again.
 //! - The number of lookups is limited. Downloaded files are cached by [`crate::reader`].
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::task::Poll;
+
+use foundation::executor::{Shared, until};
 
 use crate::jobs::JobError;
-use crate::jobs::publish::Change;
+use crate::jobs::publish::Wanted;
 use crate::limits::LOOKUPS_MAX;
 use crate::manifest::Manifest;
 use crate::name::Segment;
@@ -21,7 +24,8 @@ use crate::offload::Offloads;
 use crate::prefetch::Guessed;
 use crate::reader::{Bytes, Reader, ReaderCounts, Want};
 use crate::store::{ObjectStore, StoreError};
-use crate::tier::{Ending, Finished, JobId};
+use crate::tier::Ending;
+use crate::workflow::{Scope, Workflow};
 
 /// The number of seconds in an hour.
 const HOUR: u64 = 3_600;
@@ -53,26 +57,18 @@ pub enum Answer {
     Nowhere(Option<u64>),
 }
 
-enum LookupStage {
-    /// The cached manifest is searched next.
-    Look,
-    /// The newest manifest is being read.
-    Manifest(JobId),
-    /// This segment is being downloaded.
-    Segment(Segment),
-}
-
-struct Asking {
-    question: Question,
-    stage: LookupStage,
-    /// The number of times that the manifest was read for this lookup.
-    reads: u32,
+/// The downloads that lookups share.
+struct Downloads {
+    reader: Reader,
+    /// The results of this turn. Lookups get a file from here even if it is larger than the cache.
+    ended: BTreeMap<Segment, Result<Bytes, JobError>>,
 }
 
 /// The lookups in progress, and the cache of downloaded files. There is one per store.
 pub struct Lookups {
-    reader: Reader,
-    asking: Vec<Asking>,
+    downloads: Shared<Downloads>,
+    /// The workflow of each lookup, with its token.
+    running: Vec<(u64, Workflow<Result<Answer, JobError>>)>,
     answered: VecDeque<(u64, Result<Answer, JobError>)>,
     /// The last hour, counted from the Unix epoch, for which segments were prefetched.
     prepared: u64,
@@ -82,9 +78,10 @@ impl Lookups {
     /// Creates the lookups with a cache of `cache_bytes`.
     #[must_use]
     pub fn new(cache_bytes: u64) -> Self {
+        let (reader, ended) = (Reader::new(cache_bytes), BTreeMap::new());
         Self {
-            reader: Reader::new(cache_bytes),
-            asking: Vec::new(),
+            downloads: Shared::new(Downloads { reader, ended }),
+            running: Vec::new(),
             answered: VecDeque::new(),
             prepared: 0,
         }
@@ -95,109 +92,43 @@ impl Lookups {
     /// # Errors
     /// Returns the request if the maximum number of lookups is in progress.
     pub fn ask(&mut self, question: Question) -> Result<(), Question> {
-        if self.asking.len() + self.answered.len() >= LOOKUPS_MAX {
+        if self.running.len() + self.answered.len() >= LOOKUPS_MAX {
             return Err(question);
         }
-        self.asking.push(Asking {
-            question,
-            stage: LookupStage::Look,
-            reads: 0,
-        });
+        let workflow = Workflow::new(|scope| look_up(scope, self.downloads.clone(), question));
+        self.running.push((question.token, workflow));
         Ok(())
     }
 
     /// Advances all lookups, and prefetches for the coming hour. `second` is the Unix time.
-    pub(crate) fn go_on<S: ObjectStore>(&mut self, offloads: &mut Offloads<S>, second: u64) {
+    pub(crate) fn advance<S: ObjectStore>(&mut self, offloads: &mut Offloads<S>, second: u64) {
         let coming = (second + BEFORE_THE_HOUR) / HOUR;
         if coming > self.prepared {
             self.prepared = coming;
-            self.reader.prepare(offloads.tier(), coming, DUE_MAX);
+            let reader = &mut self.downloads.lock().reader;
+            reader.prepare(offloads.tier(), coming, DUE_MAX);
         }
-        let mut nth = 0;
-        while nth < self.asking.len() {
-            match step(&mut self.asking[nth], &mut self.reader, offloads, second) {
-                Some(answer) => {
-                    let asked = self.asking.swap_remove(nth);
-                    self.answered.push_back((asked.question.token, Ok(answer)));
-                }
-                None => nth += 1,
-            }
-        }
+        self.running.retain(|(token, workflow)| {
+            let Poll::Ready(result) = offloads.poll(workflow, second) else {
+                return true;
+            };
+            self.answered.push_back((*token, result));
+            false
+        });
+        self.downloads.lock().ended.clear();
     }
 
-    /// Handles a finished job of the tier. Returns the job's result unchanged if it does not belong
-    /// to a lookup.
-    pub(crate) fn ended<S: ObjectStore>(
-        &mut self,
-        offloads: &mut Offloads<S>,
-        (id, result): Ending,
-    ) -> Option<Ending> {
-        let waits = |one: &Asking| matches!(one.stage, LookupStage::Manifest(job) if job == id);
-        if let Some(nth) = self.asking.iter().position(waits) {
-            match result {
-                Ok(Finished::Published(manifest)) => {
-                    self.search(nth, &manifest);
-                    offloads.remember(manifest);
-                }
-                Ok(_) => self.fail(nth, JobError::Confused),
-                Err(error) => self.fail(nth, error),
-            }
-            return None;
-        }
-        match self.reader.finished(id, result) {
+    /// Takes the result of a job of the tier. Returns it if the job does not belong to a lookup.
+    pub(crate) fn deliver(&self, ending: Ending) -> Option<Ending> {
+        let mut running = self.running.iter();
+        let (id, result) = running.try_fold(ending, |ending, one| one.1.deliver(ending))?;
+        let Downloads { reader, ended } = &mut *self.downloads.lock();
+        match reader.finished(id, result) {
             Ok(Some(other)) => return Some(other),
-            Ok(None) => {
-                if let Some((segment, file)) = self.reader.take_arrived() {
-                    self.arrived(segment, &file);
-                }
-            }
-            Err(failed) => {
-                let (segment, error) = *failed;
-                let is_gone = error == JobError::Store(StoreError::NotFound);
-                for nth in (0..self.asking.len()).rev() {
-                    let wants = matches!(self.asking[nth].stage, LookupStage::Segment(one) if one == segment);
-                    if wants && is_gone && self.asking[nth].reads < READS_MAX {
-                        offloads.forget(segment.group);
-                        self.asking[nth].stage = LookupStage::Look;
-                    } else if wants {
-                        self.fail(nth, error.clone());
-                    }
-                }
-            }
+            Ok(None) => ended.extend(reader.take_arrived().map(|one| (one.0, Ok(one.1)))),
+            Err(failed) => _ = ended.insert(failed.0, Err(failed.1)),
         }
         None
-    }
-
-    /// Continues a lookup with the manifest that was read for it. The cached one may be newer, and
-    /// may lack the page with the entry.
-    fn search(&mut self, nth: usize, manifest: &Manifest) {
-        let Question { token, index, .. } = self.asking[nth].question;
-        if let Some(stored) = manifest.holding(index) {
-            self.asking[nth].stage = LookupStage::Segment(stored.segment);
-            return;
-        }
-        self.asking.swap_remove(nth);
-        let answer = Answer::Nowhere(manifest.first_after(index));
-        self.answered.push_back((token, Ok(answer)));
-    }
-
-    /// Passes a downloaded file to the lookups that wait for it, even if it is larger than the
-    /// cache.
-    fn arrived(&mut self, segment: Segment, file: &Bytes) {
-        let waits =
-            |one: &Asking| matches!(one.stage, LookupStage::Segment(wanted) if wanted == segment);
-        for nth in (0..self.asking.len()).rev() {
-            if waits(&self.asking[nth]) {
-                let asked = self.asking.swap_remove(nth);
-                let answer = Answer::Here(segment, file.clone());
-                self.answered.push_back((asked.question.token, Ok(answer)));
-            }
-        }
-    }
-
-    fn fail(&mut self, nth: usize, error: JobError) {
-        let asked = self.asking.swap_remove(nth);
-        self.answered.push_back((asked.question.token, Err(error)));
     }
 
     /// Returns the token and the result of the next finished lookup.
@@ -208,51 +139,66 @@ impl Lookups {
     /// Returns whether no lookup is in progress and all results have been collected.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.asking.is_empty() && self.answered.is_empty()
+        self.running.is_empty() && self.answered.is_empty()
     }
 
     /// Returns the cache's hits and misses, the prefetch counters, and the bytes in the cache.
     #[must_use]
     pub fn counts(&self) -> (ReaderCounts, Guessed, u64) {
-        let reader = &self.reader;
+        let reader = &self.downloads.lock().reader;
         (reader.counts(), reader.guessed(), reader.cached_bytes())
     }
 }
 
-/// Advances one lookup, and returns its result once that is known.
-fn step<S: ObjectStore>(
-    asking: &mut Asking,
-    reader: &mut Reader,
-    offloads: &mut Offloads<S>,
-    second: u64,
-) -> Option<Answer> {
-    let Question { group, index, .. } = asking.question;
-    if matches!(asking.stage, LookupStage::Look) {
-        let known = offloads.known(group);
-        match known.and_then(|manifest| manifest.holding(index)) {
-            Some(stored) => asking.stage = LookupStage::Segment(stored.segment),
+/// The workflow of one lookup.
+async fn look_up(
+    scope: Scope,
+    downloads: Shared<Downloads>,
+    question: Question,
+) -> Result<Answer, JobError> {
+    let (Question { group, index, .. }, mut reads) = (question, 0);
+    let holder = |manifest: &Manifest| Some(manifest.holding(index)?.segment);
+    loop {
+        let cached = scope.lock().known.manifests.get(&group).and_then(holder);
+        let segment = match cached {
+            Some(segment) => segment,
             None => {
-                let known = known.cloned().unwrap_or_else(|| Manifest::empty(group));
-                // If the tier is busy, the next call tries again.
-                if let Ok(job) = offloads
-                    .tier()
-                    .publish_around(Change::Read, known, index..=index)
-                {
-                    asking.reads += 1;
-                    asking.stage = LookupStage::Manifest(job);
+                reads += 1;
+                // The cached manifest may be newer than this one, and may lack the entry's page.
+                let manifest = scope.read(group, Wanted::Range(index, index)).await?;
+                match holder(&manifest) {
+                    Some(segment) => segment,
+                    None => return Ok(Answer::Nowhere(manifest.first_after(index))),
                 }
-                return None;
             }
+        };
+        match until(|| file_of(&scope, &mut downloads.lock(), segment)).await {
+            Err(JobError::Store(StoreError::NotFound)) if reads < READS_MAX => {
+                scope.lock().known.manifests.remove(&group);
+            }
+            result => return result.map(|file| Answer::Here(segment, file)),
         }
     }
-    let LookupStage::Segment(segment) = asking.stage else {
-        return None;
-    };
-    let (tier, known) = offloads.tier_and_known(group);
-    let empty = Manifest::empty(group);
-    match reader.want(tier, known.unwrap_or(&empty), &segment, second / HOUR) {
-        Ok(Want::Here(file)) => Some(Answer::Here(segment, file)),
-        // The segment is being downloaded or the tier is busy, so the next call tries again.
+}
+
+/// Returns a segment's file, or `None` while it is being downloaded or the tier is busy.
+fn file_of(
+    scope: &Scope,
+    downloads: &mut Downloads,
+    segment: Segment,
+) -> Option<Result<Bytes, JobError>> {
+    if let Some(result) = downloads.ended.get(&segment) {
+        return Some(result.clone());
+    }
+    let (context, empty) = (&mut *scope.lock(), Manifest::empty(segment.group));
+    let manifest = context
+        .known
+        .manifests
+        .get(&segment.group)
+        .unwrap_or(&empty);
+    let hour = context.second / HOUR;
+    match (downloads.reader).want_from(&mut context.jobs, manifest, &segment, hour) {
+        Ok(Want::Here(file)) => Some(Ok(file)),
         Ok(Want::Coming) | Err(_) => None,
     }
 }

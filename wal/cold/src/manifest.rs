@@ -27,7 +27,6 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use self::page::{Added, Link};
-pub(crate) use self::tree::Checkpoint;
 pub use self::tree::PageSizes;
 use crate::name::{self, ContentHash, Segment};
 

@@ -17,18 +17,18 @@
 //!   name.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::task::Poll;
 
 use crate::jobs::JobError;
+use crate::jobs::download::Depth;
 use crate::jobs::publish::{Bounds, Change, Wanted};
 use crate::jobs::upload::{File, Resume};
 use crate::manifest::{Manifest, ManifestError, Retention};
 use crate::name::{self, ContentHash, Segment};
 use crate::store::{ObjectStore, StoreError};
-use crate::tier::{Finished, JobId, Tier, TierBusy, stored};
+use crate::tier::{Tier, stored};
 use crate::unfinished::Unfinished;
-
-/// The maximum number of manifests that are cached to save reads.
-const KNOWN_MAX: usize = 1_024;
+use crate::workflow::{Context, Knowledge, Scope, Workflow};
 
 /// The number of races with other writers that an upload may lose before it fails.
 const RACES_MAX: u32 = 8;
@@ -91,26 +91,10 @@ pub struct Receipt {
     pub number: u64,
 }
 
-enum UploadStage {
-    Read,
-    Verify(Segment),
-    Upload(Segment),
-    Publish(Segment),
-}
-
-struct Moving {
-    segment_upload: SegmentUpload,
-    manifest: Manifest,
-    stage: UploadStage,
-    job: Option<JobId>,
-    /// The number of restarts, because another writer was faster or the existing object was
-    /// damaged.
-    races: u32,
-    /// The retention, counted from the start of the upload. The store's lock and the manifest get
-    /// the same end.
-    retention: Retention,
-    /// See [`Offloads::trust_upto`].
-    trusted: Option<u64>,
+struct RunningOffload {
+    token: u64,
+    group: u64,
+    workflow: Workflow<Result<Receipt, JobError>>,
 }
 
 /// The token and the result of a finished upload.
@@ -121,15 +105,13 @@ pub struct Offloads<S> {
     tier: Tier<S>,
     policy: Policy,
     grace: u64,
-    moving: Vec<Moving>,
-    known: BTreeMap<u64, Manifest>,
+    running: Vec<RunningOffload>,
+    known: Knowledge,
     /// For each group, the index up to which the stored log is known to be the caller's own.
     trusted: BTreeMap<u64, u64>,
     ended: VecDeque<Ending>,
     /// Finished jobs of the tier that belong to other users, such as lookups and chores.
     others: VecDeque<crate::tier::Ending>,
-    /// The multipart uploads that are in progress or that an earlier process left unfinished.
-    unfinished: Unfinished,
 }
 
 impl<S: ObjectStore> Offloads<S> {
@@ -141,12 +123,11 @@ impl<S: ObjectStore> Offloads<S> {
             tier,
             policy,
             grace: GRACE,
-            moving: Vec::new(),
-            known: BTreeMap::new(),
+            running: Vec::new(),
+            known: Knowledge::default(),
             trusted: BTreeMap::new(),
             ended: VecDeque::new(),
             others: VecDeque::new(),
-            unfinished: Unfinished::default(),
         }
     }
 
@@ -161,38 +142,33 @@ impl<S: ObjectStore> Offloads<S> {
     /// Continues the multipart uploads of an earlier process.
     #[must_use]
     pub fn with_resumes(mut self, resumes: impl IntoIterator<Item = (Segment, Resume)>) -> Self {
-        self.unfinished = Unfinished::of(resumes);
+        self.known.unfinished = Unfinished::of(resumes);
         self
     }
 
     /// Returns the unfinished multipart uploads if they changed since the last call. The caller
     /// should persist them for the next process.
     pub fn changed_resumes(&mut self) -> Option<&BTreeMap<Segment, Resume>> {
-        self.unfinished.changed()
+        self.known.unfinished.changed()
     }
 
     /// Returns the number of abandoned multipart uploads that this process has aborted.
     #[must_use]
     pub const fn uploads_given_up(&self) -> u64 {
-        self.unfinished.given_up()
+        self.known.unfinished.given_up()
     }
 
-    /// Returns the state of this segment's unfinished multipart upload, if there is one.
-    pub(crate) fn resume_of(&self, segment: &Segment) -> Option<Resume> {
-        self.unfinished.get(segment).cloned()
+    /// Runs a workflow on the tier until it waits or ends. `second` is the Unix time.
+    pub(crate) fn poll<T>(&mut self, workflow: &Workflow<T>, second: u64) -> Poll<T> {
+        workflow.poll(&mut self.tier.jobs, &mut self.known, second)
     }
 
-    /// Records the progress of an upload that another user of the tier started, so that it can
-    /// continue after a restart.
-    pub(crate) fn note_upload(&mut self, id: JobId, second: u64) {
-        if let Some((segment, resume)) = self.tier.resume_of(id) {
-            self.unfinished.note(segment, resume, second);
+    /// Records the progress of a workflow's multipart upload, so that it can continue after a
+    /// restart.
+    pub(crate) fn note_upload(&mut self, scope: &Scope, second: u64) {
+        if let Some((segment, resume)) = scope.lock().job.and_then(|id| self.tier.resume_of(id)) {
+            self.known.unfinished.note(segment, resume, second);
         }
-    }
-
-    /// Records that an upload by another user of the tier is complete.
-    pub(crate) fn note_stored(&mut self, segment: &Segment) {
-        self.unfinished.stored(segment);
     }
 
     /// Declares that the group's stored log is the caller's own as far as the index `last`. The
@@ -207,18 +183,25 @@ impl<S: ObjectStore> Offloads<S> {
     /// # Errors
     /// Returns the request if the maximum number of uploads is in progress.
     pub fn offer(&mut self, segment_upload: SegmentUpload) -> Result<(), SegmentUpload> {
-        if self.moving.len() >= UPLOADS_MAX {
+        if self.running.len() >= UPLOADS_MAX {
             return Err(segment_upload);
         }
-        let known = self.known.get(&segment_upload.group).cloned();
-        self.moving.push(Moving {
-            manifest: known.unwrap_or_else(|| Manifest::empty(segment_upload.group)),
-            trusted: self.trusted.get(&segment_upload.group).copied(),
-            segment_upload,
-            stage: UploadStage::Read,
-            job: None,
-            races: 0,
-            retention: Retention::Keep,
+        let (token, group) = (segment_upload.token, segment_upload.group);
+        let workflow = Workflow::new(|scope| {
+            let offload = Offload {
+                scope,
+                upload: segment_upload,
+                policy: self.policy,
+                manifest: self.known.manifest(group),
+                trusted: self.trusted.get(&group).copied(),
+                races: 0,
+            };
+            offload.run()
+        });
+        self.running.push(RunningOffload {
+            token,
+            group,
+            workflow,
         });
         Ok(())
     }
@@ -226,79 +209,65 @@ impl<S: ObjectStore> Offloads<S> {
     /// Advances all uploads and the tier (see [`Tier::turn`]). `second` is the Unix time. A new
     /// file is hashed in one step, regardless of `budget`.
     pub fn turn(&mut self, now_ns: u64, second: u64, budget: usize, dice: &mut dyn FnMut() -> u64) {
-        self.begin(second);
+        self.advance(second);
         self.tier.turn(now_ns, budget, dice);
-        while let Some((id, result)) = self.tier.next_finished() {
-            if self.unfinished.ended(id, &result, second) {
-                continue;
+        while let Some(ending) = self.tier.next_finished() {
+            if !self.known.unfinished.ended(ending.0, &ending.1, second) {
+                let mut running = self.running.iter();
+                let other = running.try_fold(ending, |ending, one| one.workflow.deliver(ending));
+                self.others.extend(other);
             }
-            let Some(nth) = self.moving.iter().position(|one| one.job == Some(id)) else {
-                self.others.push_back((id, result));
-                continue;
+        }
+        self.advance(second);
+        let scopes = Vec::from_iter(self.running.iter().map(|one| one.workflow.scope.clone()));
+        for scope in &scopes {
+            self.note_upload(scope, second);
+        }
+        let is_used = |segment: &Segment| {
+            scopes
+                .iter()
+                .any(|one| one.lock().uploading == Some(*segment))
+        };
+        (self.known.unfinished).go_on(&mut self.tier, second, self.grace, is_used);
+    }
+
+    fn advance(&mut self, second: u64) {
+        self.running.retain(|one| {
+            let progress = one
+                .workflow
+                .poll(&mut self.tier.jobs, &mut self.known, second);
+            let Poll::Ready(result) = progress else {
+                return true;
             };
-            let moving = &mut self.moving[nth];
-            moving.job = None;
-            if let Ok(Finished::Uploaded(segment)) = &result {
-                self.unfinished.stored(segment);
+            if let (Some(trusted), Ok(receipt)) = (self.trusted.get_mut(&one.group), &result) {
+                *trusted = receipt.segment.last.max(*trusted);
             }
-            let end = moving.ended(result);
-            if let Some(end) = end {
-                let moving = self.moving.swap_remove(nth);
-                let trusted = self.trusted.get_mut(&moving.segment_upload.group);
-                if let (Some(trusted), Ok(receipt)) = (trusted, &end) {
-                    *trusted = receipt.segment.last.max(*trusted);
-                }
-                self.ended.push_back((moving.segment_upload.token, end));
-                self.remember(moving.manifest);
-            }
-        }
-        self.note_resumes(second);
-        self.begin(second);
-        let moving = &self.moving;
-        let is_used = |segment: &Segment| moving.iter().any(|one| one.uploads(segment));
-        self.unfinished
-            .go_on(&mut self.tier, second, self.grace, is_used);
-    }
-
-    fn begin(&mut self, second: u64) {
-        let retention = self.policy.from(second);
-        for moving in &mut self.moving {
-            moving.begin(&mut self.tier, retention, second, &self.unfinished);
-        }
-    }
-
-    /// Records the progress of the running multipart uploads.
-    fn note_resumes(&mut self, second: u64) {
-        for moving in &self.moving {
-            if let Some((segment, resume)) = moving.job.and_then(|id| self.tier.resume_of(id)) {
-                self.unfinished.note(segment, resume, second);
-            }
-        }
+            self.ended.push_back((one.token, result));
+            false
+        });
     }
 
     /// Returns whether an upload of this group is in progress.
     #[must_use]
     pub fn is_moving(&self, group: u64) -> bool {
-        self.moving
-            .iter()
-            .any(|moving| moving.segment_upload.group == group)
+        self.running.iter().any(|one| one.group == group)
     }
 
     /// Returns the group's cached manifest, which may be out of date and may lack the segments in
     /// pages.
     #[must_use]
     pub fn known(&self, group: u64) -> Option<&Manifest> {
-        self.known.get(&group)
+        self.known.manifests.get(&group)
     }
 
     /// Returns the tier together with the group's cached manifest.
     pub fn tier_and_known(&mut self, group: u64) -> (&mut Tier<S>, Option<&Manifest>) {
-        (&mut self.tier, self.known.get(&group))
+        (&mut self.tier, self.known.manifests.get(&group))
     }
 
     /// Drops the group's cached manifest, so that the next use reads it again.
     pub fn forget(&mut self, group: u64) {
-        self.known.remove(&group);
+        self.known.manifests.remove(&group);
     }
 
     /// Returns the next finished job that another user of the tier started.
@@ -308,13 +277,7 @@ impl<S: ObjectStore> Offloads<S> {
 
     /// Caches a manifest, unless a newer one of its group is cached.
     pub fn remember(&mut self, manifest: Manifest) {
-        if self.known.len() >= KNOWN_MAX && !self.known.contains_key(&manifest.group) {
-            self.known.pop_first();
-        }
-        let known = self.known.get(&manifest.group);
-        if known.is_none_or(|known| known.number <= manifest.number) {
-            self.known.insert(manifest.group, manifest);
-        }
+        self.known.remember(manifest);
     }
 
     /// Returns the token and the result of the next finished upload.
@@ -325,7 +288,7 @@ impl<S: ObjectStore> Offloads<S> {
     /// Returns whether nothing is in progress and all results have been collected.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        let nothing_moves = self.moving.is_empty() && self.unfinished.is_idle();
+        let nothing_moves = self.running.is_empty() && self.known.unfinished.is_idle();
         nothing_moves && self.ended.is_empty() && self.others.is_empty()
     }
 
@@ -335,117 +298,102 @@ impl<S: ObjectStore> Offloads<S> {
     }
 }
 
-impl Moving {
-    /// Starts the job for the current stage, unless one is running or the tier is busy.
-    fn begin<S: ObjectStore>(
-        &mut self,
-        tier: &mut Tier<S>,
-        retention: Retention,
-        second: u64,
-        unfinished: &Unfinished,
-    ) {
-        if self.job.is_some() {
-            return;
-        }
-        let known = self.manifest.clone();
-        let indexes = self.segment_upload.first..=self.segment_upload.last;
-        let begun: Result<JobId, TierBusy> = match &self.stage {
-            UploadStage::Read => tier.publish_around(Change::Read, known, indexes),
-            UploadStage::Verify(segment) => tier.verify(*segment),
-            UploadStage::Upload(segment) => {
-                self.retention = retention;
-                let (file, resume) = (
-                    self.segment_upload.file.clone(),
-                    unfinished.get(segment).cloned(),
-                );
-                tier.upload_locked(*segment, file, resume, retention.locked_at(second))
-            }
-            UploadStage::Publish(segment) => {
-                let bounds = Bounds {
-                    replaces: self.trusted.is_none(),
-                    ..Bounds::NONE
-                };
-                let wanted = Wanted::Range(segment.first, segment.last);
-                tier.publish_within(stored(*segment, self.retention), known, wanted, bounds)
+/// The workflow that stores one file.
+struct Offload {
+    scope: Scope,
+    upload: SegmentUpload,
+    policy: Policy,
+    manifest: Manifest,
+    /// See [`Offloads::trust_upto`].
+    trusted: Option<u64>,
+    /// The number of restarts, because another writer was faster or the existing object was
+    /// damaged.
+    races: u32,
+}
+
+impl Offload {
+    async fn run(mut self) -> Result<Receipt, JobError> {
+        let stored = loop {
+            match self.attempt().await.transpose() {
+                Some(result) => break result,
+                None if self.races >= RACES_MAX => break Err(JobError::Confused),
+                None => self.races += 1,
             }
         };
-        self.job = begun.ok();
+        let receipt = stored.map(|segment| Receipt {
+            since: self.manifest.unbroken_before(segment.first),
+            segment,
+            number: self.manifest.number,
+        });
+        self.scope.lock().known.remember(self.manifest);
+        receipt
     }
 
-    /// Returns whether this upload is at the stage of uploading exactly this segment.
-    fn uploads(&self, segment: &Segment) -> bool {
-        matches!(&self.stage, UploadStage::Upload(one) if one == segment)
-    }
-
-    /// Handles the result of the current job. Returns the upload's result if the upload is
-    /// finished.
-    fn ended(&mut self, result: Result<Finished, JobError>) -> Option<Result<Receipt, JobError>> {
-        match (&self.stage, result) {
-            (UploadStage::Read, Ok(Finished::Published(manifest))) => {
-                self.manifest = manifest;
-                if let Err(error) = self.decide() {
-                    return Some(Err(error));
+    /// Returns a verified segment of the manifest that overlaps the file. Returns `None` if another
+    /// writer has published first, or a sweep has released the object.
+    async fn attempt(&mut self) -> Result<Option<Segment>, JobError> {
+        self.publish(Change::Read).await?;
+        self.check_trust()?;
+        let (first, last) = (self.upload.first, self.upload.last);
+        let mut segments = self.manifest.segments().iter().map(|one| one.segment);
+        let overlapping = segments.find(|one| one.first <= last && first <= one.last);
+        let mut segment = match overlapping {
+            None => self.manifest.free_name(self.segment(), None),
+            Some(existing) => match self.scope.download(existing, Depth::Verify).await {
+                Ok(_) => return Ok(Some(existing)),
+                // The referenced object is lost or corrupt. We have the same file, so store it as
+                // another copy.
+                Err(JobError::Store(StoreError::NotFound) | JobError::Object { .. })
+                    if existing.is_same_file(&self.segment()) =>
+                {
+                    self.manifest.free_name(existing, Some(existing.copy))
                 }
-            }
-            (UploadStage::Verify(asked), Ok(Finished::Verified(segment))) if segment == *asked => {
-                return Some(Ok(self.receipt(segment)));
-            }
-            // The referenced object is lost or corrupt. We have the same file, so store it as
-            // another copy.
-            (
-                UploadStage::Verify(asked),
-                Err(JobError::Store(StoreError::NotFound) | JobError::Object { .. }),
-            ) if asked.is_same_file(&self.segment()) => {
-                self.stage = UploadStage::Upload(self.manifest.free_name(*asked, Some(asked.copy)));
-            }
-            // An existing object under this name is damaged.
-            (UploadStage::Upload(asked), Err(JobError::Object { .. }))
-                if self.races < RACES_MAX =>
+                Err(error) => return Err(error),
+            },
+        };
+        let retention = loop {
+            let (file, policy) = (self.upload.file.clone(), self.policy);
+            match self
+                .scope
+                .upload(segment, file, |now| policy.from(now))
+                .await
             {
-                self.races += 1;
-                self.stage = UploadStage::Upload(self.manifest.free_name(*asked, Some(asked.copy)));
-            }
-            // A sweep deleted the object before it was read back.
-            (UploadStage::Upload(_), Err(JobError::Store(StoreError::NotFound)))
-                if self.races == 0 =>
-            {
-                return self.came_second();
-            }
-            (UploadStage::Upload(asked), Ok(Finished::Uploaded(segment))) if segment == *asked => {
-                self.stage = UploadStage::Publish(segment);
-            }
-            (UploadStage::Publish(segment), Ok(Finished::Published(manifest))) => {
-                let segment = *segment;
-                self.manifest = manifest;
-                if self.manifest.names(&segment) {
-                    return Some(Ok(self.receipt(segment)));
+                Ok(retention) => break retention,
+                // An existing object under this name is damaged.
+                Err(JobError::Object { .. }) if self.races < RACES_MAX => {
+                    self.races += 1;
+                    segment = self.manifest.free_name(segment, Some(segment.copy));
                 }
-                return self.came_second();
+                // A sweep deleted the object before it was read back.
+                Err(JobError::Store(StoreError::NotFound)) if self.races == 0 => return Ok(None),
+                Err(error) => return Err(error),
             }
-            (
-                UploadStage::Publish(_),
-                Err(JobError::Manifest {
-                    error: ManifestError::Overlap { .. } | ManifestError::Swept,
-                    ..
-                }),
-            ) => return self.came_second(),
-            (_, Err(error)) => return Some(Err(error)),
-            (_, Ok(_)) => return Some(Err(JobError::Confused)),
+        };
+        match self.publish(stored(segment, retention)).await {
+            Ok(()) => Ok(self.manifest.names(&segment).then_some(segment)),
+            Err(JobError::Manifest {
+                error: ManifestError::Overlap { .. } | ManifestError::Swept,
+                ..
+            }) => Ok(None),
+            Err(error) => Err(error),
         }
-        None
     }
 
-    /// Restarts from reading the manifest, after another writer published first or a sweep released
-    /// the object. Fails after too many restarts.
-    fn came_second(&mut self) -> Option<Result<Receipt, JobError>> {
-        self.races += 1;
-        self.stage = UploadStage::Read;
-        (self.races > RACES_MAX).then_some(Err(JobError::Confused))
+    async fn publish(&mut self, change: Change) -> Result<(), JobError> {
+        let bounds = Bounds {
+            replaces: self.trusted.is_none(),
+            ..Bounds::NONE
+        };
+        let start = |context: &mut Context| {
+            let wanted = Wanted::Range(self.upload.first, self.upload.last);
+            (context.jobs).publish(change.clone(), self.manifest.clone(), wanted, bounds)
+        };
+        self.manifest = self.scope.manifest(start).await?;
+        Ok(())
     }
 
-    /// Chooses the next stage from the freshly read manifest: verify a segment that overlaps the
-    /// file, or else upload the file.
-    fn decide(&mut self) -> Result<(), JobError> {
+    /// Fails if somebody else has stored entries beyond those that are known to be the caller's.
+    fn check_trust(&self) -> Result<(), JobError> {
         let last = self.manifest.last_index();
         if let Some(trusted) = self.trusted.filter(|trusted| *trusted < last) {
             let name = name::edit(self.manifest.group, self.manifest.number);
@@ -453,33 +401,18 @@ impl Moving {
             let error = ManifestError::Overlap { first, last };
             return Err(JobError::Manifest { name, error });
         }
-        let (first, last) = (self.segment_upload.first, self.segment_upload.last);
-        let mut segments = self.manifest.segments().iter().map(|one| one.segment);
-        let overlapping = segments.find(|one| one.first <= last && first <= one.last);
-        self.stage = overlapping.map_or_else(
-            || UploadStage::Upload(self.manifest.free_name(self.segment(), None)),
-            UploadStage::Verify,
-        );
         Ok(())
     }
 
     fn segment(&self) -> Segment {
-        let file = (*self.segment_upload.file).as_ref();
+        let file = (*self.upload.file).as_ref();
         Segment {
-            group: self.segment_upload.group,
-            first: self.segment_upload.first,
-            last: self.segment_upload.last,
+            group: self.upload.group,
+            first: self.upload.first,
+            last: self.upload.last,
             bytes: file.len() as u64,
             hash: ContentHash::of(file),
             copy: 0,
-        }
-    }
-
-    fn receipt(&self, segment: Segment) -> Receipt {
-        Receipt {
-            since: self.manifest.unbroken_before(segment.first),
-            segment,
-            number: self.manifest.number,
         }
     }
 }

@@ -14,11 +14,12 @@ use quick_cache::{Lifecycle, Weighter};
 use rustc_hash::FxBuildHasher;
 
 use crate::jobs::JobError;
+use crate::jobs::download::Depth;
 use crate::manifest::Manifest;
 use crate::name::Segment;
 use crate::prefetch::{Guessed, Prefetch};
 use crate::store::ObjectStore;
-use crate::tier::{Ending, Finished, JobId, Tier, TierBusy};
+use crate::tier::{Ending, Finished, JobId, JobTable, Tier, TierBusy};
 
 /// A segment's file in memory.
 pub type Bytes = Arc<Vec<u8>>;
@@ -108,6 +109,16 @@ impl Reader {
         segment: &Segment,
         hour: u64,
     ) -> Result<Want, TierBusy> {
+        self.want_from(&mut tier.jobs, manifest, segment, hour)
+    }
+
+    pub(crate) fn want_from(
+        &mut self,
+        jobs: &mut JobTable,
+        manifest: &Manifest,
+        segment: &Segment,
+        hour: u64,
+    ) -> Result<Want, TierBusy> {
         if let Some(mut held) = self.cache.get_mut(segment) {
             let file = Arc::clone(&held.file);
             let was_guess = std::mem::take(&mut held.is_guess);
@@ -116,7 +127,7 @@ impl Reader {
             if was_guess {
                 self.prefetch.used(segment.bytes);
             }
-            self.guess(tier, manifest, segment, hour);
+            self.guess(jobs, manifest, segment, hour);
             return Ok(Want::Here(file));
         }
         let coming = self.coming.values_mut().find(|(other, _)| other == segment);
@@ -126,23 +137,17 @@ impl Reader {
             }
             return Ok(Want::Coming);
         }
-        let id = tier.download(*segment)?;
+        let id = jobs.download(*segment, Depth::Keep)?;
         self.coming.insert(id, (*segment, false));
         self.counts.misses += 1;
         self.prefetch.missed(segment.bytes);
-        self.guess(tier, manifest, segment, hour);
+        self.guess(jobs, manifest, segment, hour);
         Ok(Want::Coming)
     }
 
-    fn guess<S: ObjectStore>(
-        &mut self,
-        tier: &mut Tier<S>,
-        manifest: &Manifest,
-        segment: &Segment,
-        hour: u64,
-    ) {
+    fn guess(&mut self, jobs: &mut JobTable, manifest: &Manifest, segment: &Segment, hour: u64) {
         for ahead in self.prefetch.read(manifest, segment, hour) {
-            self.bring(tier, ahead);
+            self.bring(jobs, ahead);
         }
     }
 
@@ -150,17 +155,17 @@ impl Reader {
     /// start.
     pub fn prepare<S: ObjectStore>(&mut self, tier: &mut Tier<S>, hour: u64, most: usize) {
         for segment in self.prefetch.due(hour, most) {
-            self.bring(tier, segment);
+            self.bring(&mut tier.jobs, segment);
         }
     }
 
-    fn bring<S: ObjectStore>(&mut self, tier: &mut Tier<S>, segment: Segment) {
+    fn bring(&mut self, jobs: &mut JobTable, segment: Segment) {
         let is_coming = self.coming.values().any(|(other, _)| *other == segment);
         if is_coming || self.cache.contains_key(&segment) {
             return;
         }
         // The prefetch is skipped if the tier is busy.
-        if let Ok(id) = tier.download(segment) {
+        if let Ok(id) = jobs.download(segment, Depth::Keep) {
             self.coming.insert(id, (segment, true));
             self.prefetch.fetched(segment.bytes);
         }

@@ -80,21 +80,17 @@ impl<S: ObjectStore> Scheduler<S> {
 
     /// Advances all uploads, lookups and chores. The arguments are those of [`Offloads::turn`].
     pub fn turn(&mut self, now_ns: u64, second: u64, budget: usize, dice: &mut dyn FnMut() -> u64) {
-        self.lookups.go_on(&mut self.offloads, second);
-        self.chores.go_on(&mut self.offloads, second);
-        if let Some(id) = self.chores.upload() {
-            self.offloads.note_upload(id, second);
-        }
+        self.lookups.advance(&mut self.offloads, second);
+        self.chores.advance(&mut self.offloads, second);
         self.offloads.turn(now_ns, second, budget, dice);
         while let Some(ending) = self.offloads.next_other() {
-            let Some(ending) = self.lookups.ended(&mut self.offloads, ending) else {
-                continue;
-            };
             // A job that nobody claims belongs to an operation that has failed in the meantime.
-            let _ = self.chores.ended(&mut self.offloads, ending, second);
+            if let Some(ending) = self.lookups.deliver(ending) {
+                self.chores.deliver(ending);
+            }
         }
-        self.lookups.go_on(&mut self.offloads, second);
-        self.chores.go_on(&mut self.offloads, second);
+        self.lookups.advance(&mut self.offloads, second);
+        self.chores.advance(&mut self.offloads, second);
     }
 
     /// Returns the token and the result of the next finished upload.

@@ -2,15 +2,17 @@
 //!
 //! - An upload that does not exist counts as aborted.
 
+use super::stepper::Stepper;
 use super::{Job, JobError, Step};
 use crate::store::{Outcome, StoreError, Task};
+use crate::store_port::StorePort;
 
 /// The job that aborts one multipart upload.
 #[derive(Debug)]
 pub struct Abort {
     name: String,
     upload: String,
-    ended: Option<Result<(), JobError>>,
+    stepper: Stepper<()>,
 }
 
 impl Abort {
@@ -20,7 +22,7 @@ impl Abort {
         Self {
             name,
             upload,
-            ended: None,
+            stepper: Stepper::new(),
         }
     }
 }
@@ -28,22 +30,19 @@ impl Abort {
 impl Job for Abort {
     type Output = ();
 
-    fn step(&mut self, _budget: usize) -> Step<()> {
-        match self.ended.take() {
-            Some(Ok(())) => Step::Done(()),
-            Some(Err(error)) => Step::Failed(error),
-            None => Step::Ask(Task::Abort {
-                name: self.name.clone(),
-                upload: self.upload.clone(),
-            }),
-        }
+    fn step(&mut self, budget: usize) -> Step<()> {
+        let start = |store| abort(store, self.name.clone(), self.upload.clone());
+        self.stepper.step(budget, std::mem::take, start)
     }
 
     fn ended(&mut self, result: Result<Outcome, StoreError>) {
-        self.ended = Some(match result {
-            Ok(Outcome::Done) | Err(StoreError::NotFound | StoreError::Unsupported) => Ok(()),
-            Ok(_) => Err(JobError::Confused),
-            Err(error) => Err(error.into()),
-        });
+        self.stepper.ended(result);
+    }
+}
+
+pub(crate) async fn abort(store: StorePort, name: String, upload: String) -> Result<(), JobError> {
+    match store.change(Task::Abort { name, upload }).await {
+        Err(JobError::Store(StoreError::NotFound | StoreError::Unsupported)) => Ok(()),
+        result => result,
     }
 }

@@ -6,28 +6,20 @@
 
 use bytes::Bytes;
 
+use super::stepper::Stepper;
 use super::{Job, JobError, Step};
-use crate::limits::{GET_BYTES, WRAPPED_KEY_BYTES_MAX};
+use crate::key::DataKey;
+use crate::limits::{GET_BYTES, SEGMENT_BYTES_MAX, WRAPPED_KEY_BYTES_MAX};
 use crate::name::Segment;
 use crate::object::{Decoder, Headed, ObjectError, object_bytes, read_head};
 use crate::store::{Outcome, StoreError, Task};
-
-enum DownloadState {
-    Head,
-    Key(Bytes),
-    Body(Box<Decoder>, u64),
-    Failed(JobError),
-    Done(Option<Vec<u8>>),
-}
+use crate::store_port::StorePort;
 
 /// The job that downloads or verifies one file.
 pub struct Download {
     segment: Segment,
-    keep: bool,
-    state: DownloadState,
-    wrapped: Option<crate::key::WrappedKey>,
-    is_second: bool,
-    has_keys: bool,
+    depth: Depth,
+    stepper: Stepper<Option<Vec<u8>>>,
 }
 
 impl Download {
@@ -36,19 +28,8 @@ impl Download {
     pub const fn new(segment: Segment, keep: bool) -> Self {
         Self {
             segment,
-            keep,
-            state: DownloadState::Head,
-            wrapped: None,
-            is_second: false,
-            has_keys: true,
-        }
-    }
-
-    /// Creates a job that verifies as much of the object as is possible without keys.
-    pub(crate) fn without_keys(segment: Segment) -> Self {
-        Self {
-            has_keys: false,
-            ..Self::new(segment, false)
+            depth: if keep { Depth::Keep } else { Depth::Verify },
+            stepper: Stepper::new(),
         }
     }
 
@@ -57,105 +38,115 @@ impl Download {
     pub const fn segment(&self) -> &Segment {
         &self.segment
     }
-
-    fn object_error(&mut self, error: ObjectError) -> DownloadState {
-        if !self.is_second {
-            self.is_second = true;
-            return DownloadState::Head;
-        }
-        DownloadState::Failed(JobError::Object {
-            name: self.segment.object(),
-            error,
-        })
-    }
-
-    fn headed(&mut self, start: Bytes) -> DownloadState {
-        match read_head(&start) {
-            Ok(headed) if !headed.is_of(&self.segment) => self.object_error(ObjectError::Hash),
-            Ok(headed) if !self.has_keys => {
-                self.begin(Decoder::without_key(headed, &start), &start)
-            }
-            Ok(Headed { key: Some(key), .. }) => {
-                self.wrapped = Some(key);
-                DownloadState::Key(start)
-            }
-            Ok(Headed { key: None, .. }) => self.body(&start, None),
-            Err(error) => self.object_error(error),
-        }
-    }
-
-    fn body(&mut self, start: &[u8], key: Option<&crate::key::DataKey>) -> DownloadState {
-        match Decoder::new(start, key, self.keep) {
-            Ok(decoder) => self.begin(decoder, start),
-            Err(error) => self.object_error(error),
-        }
-    }
-
-    /// Decodes the bytes that came with the header, which are all of a small object.
-    fn begin(&mut self, decoder: Decoder, start: &[u8]) -> DownloadState {
-        let end = decoder.headed().object_bytes.min(start.len() as u64);
-        self.bytes(Box::new(decoder), 0, &start[..end as usize])
-    }
-
-    fn bytes(&mut self, mut decoder: Box<Decoder>, at: u64, bytes: &[u8]) -> DownloadState {
-        if bytes.is_empty() {
-            return self.object_error(ObjectError::Length {
-                expected: decoder.headed().object_bytes,
-                found: at,
-            });
-        }
-        if let Err(error) = decoder.take(bytes) {
-            return self.object_error(error);
-        }
-        let at = at + bytes.len() as u64;
-        if at < decoder.headed().object_bytes {
-            return DownloadState::Body(decoder, at);
-        }
-        match decoder.finish() {
-            Ok(file) => DownloadState::Done(file),
-            Err(error) => self.object_error(error),
-        }
-    }
 }
 
 impl Job for Download {
     type Output = Option<Vec<u8>>;
 
-    fn step(&mut self, _budget: usize) -> Step<Option<Vec<u8>>> {
-        let segment = self.segment;
-        match &mut self.state {
-            // If the object is shorter than this range, the store returns fewer bytes.
-            DownloadState::Head => Step::Ask(Task::Get {
-                name: segment.object(),
-                range: 0..object_bytes(segment.bytes.min(GET_BYTES), WRAPPED_KEY_BYTES_MAX)
-                    .min(GET_BYTES),
-            }),
-            DownloadState::Key(_) => match self.wrapped.clone() {
-                Some(wrapped) => Step::Ask(Task::OpenKey(wrapped)),
-                None => Step::Failed(JobError::Confused),
-            },
-            DownloadState::Body(decoder, at) => {
-                let end = (*at + GET_BYTES).min(decoder.headed().object_bytes);
-                Step::Ask(Task::Get {
-                    name: segment.object(),
-                    range: *at..end,
-                })
-            }
-            DownloadState::Failed(error) => Step::Failed(error.clone()),
-            DownloadState::Done(file) => Step::Done(file.take()),
-        }
+    fn step(&mut self, budget: usize) -> Step<Option<Vec<u8>>> {
+        let (segment, depth) = (self.segment, self.depth);
+        let start = |store: StorePort| async move {
+            store
+                .download(&segment.object(), Some(segment), depth)
+                .await
+        };
+        self.stepper.step(budget, Option::take, start)
     }
 
     fn ended(&mut self, result: Result<Outcome, StoreError>) {
-        let state = std::mem::replace(&mut self.state, DownloadState::Head);
-        self.state = match (state, result) {
-            (DownloadState::Head, Ok(Outcome::Bytes(start))) => self.headed(start),
-            (DownloadState::Key(start), Ok(Outcome::Key(key, _))) => self.body(&start, Some(&key)),
-            (DownloadState::Body(decoder, at), Ok(Outcome::Bytes(bytes))) => {
-                self.bytes(decoder, at, &bytes)
-            }
-            (_, Err(error)) => DownloadState::Failed(error.into()),
-            (_, Ok(_)) => DownloadState::Failed(JobError::Confused),
+        self.stepper.ended(result);
+    }
+}
+
+/// How much a download does with an object.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Depth {
+    /// It verifies the file and returns it.
+    Keep,
+    /// It only verifies the file.
+    Verify,
+    /// It uses no key, so it checks only the length and the checksums of an encrypted object.
+    WithoutKeys,
+}
+
+impl StorePort {
+    /// Reads and verifies an object. That of a known `segment` is read in ranges and must hold this
+    /// segment. Any other is read in one request.
+    ///
+    /// # Errors
+    /// Fails if the object is missing or damaged, or if the store or the key provider fails.
+    pub async fn download(
+        &self,
+        name: &str,
+        segment: Option<Segment>,
+        depth: Depth,
+    ) -> Result<Option<Vec<u8>>, JobError> {
+        let most = |file_bytes| object_bytes(file_bytes, WRAPPED_KEY_BYTES_MAX);
+        let end = match segment {
+            Some(segment) => most(segment.bytes.min(GET_BYTES)).min(GET_BYTES),
+            None => most(SEGMENT_BYTES_MAX),
         };
+        let mut is_first = true;
+        loop {
+            let start = self.get(name, 0..end).await?;
+            match self.decode(name, segment, start, depth).await {
+                Err(JobError::Object { .. }) if is_first => is_first = false,
+                result => return result,
+            }
+        }
+    }
+
+    /// Verifies the object that begins with `bytes`, which are all of it unless `segment` is known.
+    ///
+    /// # Errors
+    /// Fails like [`Self::download`].
+    pub async fn decode(
+        &self,
+        name: &str,
+        segment: Option<Segment>,
+        mut bytes: Bytes,
+        depth: Depth,
+    ) -> Result<Option<Vec<u8>>, JobError> {
+        let damaged = |error| JobError::Object {
+            name: name.to_owned(),
+            error,
+        };
+        let headed = read_head(&bytes).map_err(damaged)?;
+        if segment.is_some_and(|segment| !headed.is_of(&segment)) {
+            return Err(damaged(ObjectError::Hash));
+        }
+        let expected = headed.object_bytes;
+        let mut decoder = if depth == Depth::WithoutKeys {
+            Box::new(Decoder::without_key(headed, &bytes))
+        } else {
+            let key = self.key_of(headed).await?;
+            Box::new(Decoder::new(&bytes, key.as_ref(), depth == Depth::Keep).map_err(damaged)?)
+        };
+        if segment.is_some() {
+            bytes.truncate(expected as usize);
+        }
+        let mut found = 0;
+        while !bytes.is_empty() {
+            found += bytes.len() as u64;
+            decoder.take(&std::mem::take(&mut bytes)).map_err(damaged)?;
+            if segment.is_some() && found < expected {
+                bytes = self
+                    .get(name, found..expected.min(found + GET_BYTES))
+                    .await?;
+            }
+        }
+        decoder.finish().map_err(damaged)
+    }
+
+    /// Returns the data key of the object with this header, if it is encrypted.
+    ///
+    /// # Errors
+    /// Fails if the key provider fails.
+    pub async fn key_of(&self, headed: Headed) -> Result<Option<DataKey>, JobError> {
+        match headed.key {
+            Some(wrapped) => Ok(Some(self.key(Task::OpenKey(wrapped)).await?.0)),
+            None => Ok(None),
+        }
     }
 }

@@ -1,16 +1,15 @@
 //! Finds the groups that have any object in the store.
 
+use super::stepper::Stepper;
 use super::{Job, JobError, Step};
-use crate::store::{Outcome, StoreError, Task};
+use crate::store::{Outcome, StoreError};
+use crate::store_port::StorePort;
 
 /// The job that finds all groups. After each group that it finds, it continues the listing after
 /// that group's objects.
 #[derive(Debug, Default)]
 pub struct Groups {
-    found: Vec<u64>,
-    after: String,
-    is_done: bool,
-    failed: Option<JobError>,
+    stepper: Stepper<Vec<u64>>,
 }
 
 impl Groups {
@@ -21,46 +20,41 @@ impl Groups {
     }
 }
 
+impl Job for Groups {
+    type Output = Vec<u64>;
+
+    fn step(&mut self, budget: usize) -> Step<Vec<u64>> {
+        let start = |store: StorePort| async move { store.groups().await };
+        self.stepper.step(budget, std::mem::take, start)
+    }
+
+    fn ended(&mut self, result: Result<Outcome, StoreError>) {
+        self.stepper.ended(result);
+    }
+}
+
+impl StorePort {
+    /// Returns the groups that have any object in the store, ascending.
+    ///
+    /// # Errors
+    /// Fails if the store fails.
+    pub async fn groups(&self) -> Result<Vec<u64>, JobError> {
+        let (mut found, mut after) = (Vec::new(), String::new());
+        loop {
+            let (listed, _) = self.list("v1/", &after).await?;
+            let mut groups = listed.iter().filter_map(|object| group_of(&object.name));
+            let Some(group) = groups.find(|group| found.last() < Some(group)) else {
+                return Ok(found);
+            };
+            // The character `0` sorts after the slash, and so after all names of this group.
+            after = format!("v1/{group:016x}0");
+            found.push(group);
+        }
+    }
+}
+
 /// Returns the group that an object's name belongs to.
 fn group_of(name: &str) -> Option<u64> {
     let digits = name.strip_prefix("v1/")?.get(..16)?;
     u64::from_str_radix(digits, 16).ok()
-}
-
-impl Job for Groups {
-    type Output = Vec<u64>;
-
-    fn step(&mut self, _budget: usize) -> Step<Vec<u64>> {
-        match &self.failed {
-            Some(error) => Step::Failed(error.clone()),
-            None if self.is_done => Step::Done(std::mem::take(&mut self.found)),
-            None => Step::Ask(Task::List {
-                prefix: "v1/".to_owned(),
-                after: self.after.clone(),
-            }),
-        }
-    }
-
-    fn ended(&mut self, result: Result<Outcome, StoreError>) {
-        match result {
-            Ok(Outcome::Listed(listed, _)) => {
-                let newest = self.found.last().copied();
-                let next = listed
-                    .iter()
-                    .filter_map(|listed| group_of(&listed.name))
-                    .find(|group| newest.is_none_or(|newest| *group > newest));
-                match next {
-                    // The character `0` sorts after the slash, and so after all names of this
-                    // group.
-                    Some(group) => {
-                        self.after = format!("v1/{group:016x}0");
-                        self.found.push(group);
-                    }
-                    None => self.is_done = true,
-                }
-            }
-            Ok(_) => self.failed = Some(JobError::Confused),
-            Err(error) => self.failed = Some(error.into()),
-        }
-    }
 }

@@ -1,15 +1,17 @@
 //! Reads the date until which the store locks a file.
 
+use super::stepper::Stepper;
 use super::{Job, JobError, Step};
 use crate::name::Segment;
 use crate::store::{Outcome, StoreError, Task};
+use crate::store_port::StorePort;
 
 /// The job that reads the lock of one file. Its result is the lock's end in Unix seconds, or 0 if
 /// there is no lock.
 #[derive(Debug)]
 pub struct LockOf {
     segment: Segment,
-    until: Option<Result<u64, JobError>>,
+    stepper: Stepper<u64>,
 }
 
 impl LockOf {
@@ -18,7 +20,7 @@ impl LockOf {
     pub const fn new(segment: Segment) -> Self {
         Self {
             segment,
-            until: None,
+            stepper: Stepper::new(),
         }
     }
 
@@ -32,22 +34,21 @@ impl LockOf {
 impl Job for LockOf {
     type Output = u64;
 
-    fn step(&mut self, _budget: usize) -> Step<u64> {
-        match &self.until {
-            None => Step::Ask(Task::LockOf {
-                name: self.segment.object(),
-            }),
-            Some(Ok(until)) => Step::Done(*until),
-            Some(Err(error)) => Step::Failed(error.clone()),
-        }
+    fn step(&mut self, budget: usize) -> Step<u64> {
+        let start = |store| lock_of(store, self.segment.object());
+        self.stepper.step(budget, |until| *until, start)
     }
 
     fn ended(&mut self, result: Result<Outcome, StoreError>) {
-        self.until = Some(match result {
-            Ok(Outcome::LockedUntil(until)) => Ok(until),
-            Err(StoreError::Unsupported) => Ok(0),
-            Err(error) => Err(error.into()),
-            Ok(_) => Err(JobError::Confused),
-        });
+        self.stepper.ended(result);
+    }
+}
+
+pub(crate) async fn lock_of(store: StorePort, name: String) -> Result<u64, JobError> {
+    match store.perform(Task::LockOf { name }).await {
+        Ok(Outcome::LockedUntil(until)) => Ok(until),
+        Ok(_) => Err(JobError::Confused),
+        Err(StoreError::Unsupported) => Ok(0),
+        Err(error) => Err(error.into()),
     }
 }

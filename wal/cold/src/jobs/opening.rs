@@ -14,17 +14,47 @@ use crate::limits::{MANIFEST_BYTES_MAX, PAGE_READS_MAX};
 use crate::manifest::page::{Content, Link, Page};
 use crate::manifest::{Edit, Manifest, ManifestError, Stored};
 use crate::name;
-use crate::store::{Outcome, StoreError, Task};
+use crate::store::StoreError;
+use crate::store_port::StorePort;
 
 /// The number of pages that a job remembers, because it opens some of them more than once.
 const REMEMBERED_MAX: usize = 32;
 
-/// Returns the task that reads a whole edit, snapshot or page.
-pub(super) const fn read_whole(name: String) -> Task {
-    Task::Get {
-        name,
-        range: 0..MANIFEST_BYTES_MAX,
+/// Reads a whole edit, snapshot or page. Returns `None` if it does not exist.
+pub(super) async fn read_whole(store: &StorePort, name: &str) -> Result<Option<Bytes>, JobError> {
+    match store.get(name, 0..MANIFEST_BYTES_MAX).await {
+        Err(JobError::Store(StoreError::NotFound)) => Ok(None),
+        result => result.map(Some),
     }
+}
+
+/// Reads an object until `check` accepts it, since damage may have happened on the way. Returns
+/// `None` if the object is missing or stays damaged.
+pub(super) async fn read_checked<T>(
+    store: &StorePort,
+    name: &str,
+    check: impl Fn(Bytes) -> Option<T>,
+) -> Result<Option<T>, JobError> {
+    for _ in 0..PAGE_READS_MAX {
+        let Some(bytes) = read_whole(store, name).await? else {
+            break;
+        };
+        if let Some(accepted) = check(bytes) {
+            return Ok(Some(accepted));
+        }
+    }
+    Ok(None)
+}
+
+/// What a job does about a root or a page that is missing or damaged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OnDamage {
+    /// It rebuilds the content in memory.
+    Rebuild,
+    /// It also stores a rebuilt page again.
+    Repair,
+    /// It fails.
+    Fail,
 }
 
 #[derive(Debug)]
@@ -34,187 +64,100 @@ enum Found {
     Lines(Vec<Stored>),
 }
 
-#[derive(Debug)]
-enum Source {
-    /// The page's object with this position in [`Link::objects`].
-    Object(usize),
-    /// The edit with this number, and the page's lines so far by their first index.
-    Edit(u64, BTreeMap<u64, Stored>),
-    /// The page is known, and these tasks replace its lost objects.
-    Repair(VecDeque<Task>),
-}
-
-#[derive(Debug)]
-struct Reading {
-    group: u64,
-    link: Link,
-    source: Source,
-    /// The number of damaged responses from the source.
-    failures: u32,
-}
-
 /// The part of a job that opens pages.
 #[derive(Debug)]
 pub(super) struct Opener {
-    reading: Option<Reading>,
     remembered: VecDeque<(Link, Found)>,
-    /// True if lost pages are stored again.
-    pub(super) repairs: bool,
+    on_damage: OnDamage,
     /// The names of the objects that were missing or damaged.
     pub(super) damaged: Vec<String>,
 }
 
 impl Opener {
-    pub(super) const fn new() -> Self {
+    pub(super) const fn new(on_damage: OnDamage) -> Self {
         Self {
-            reading: None,
             remembered: VecDeque::new(),
-            repairs: false,
+            on_damage,
             damaged: Vec::new(),
         }
     }
 
-    /// Opens pages of the manifest for as long as `next` names one. Returns the task that must be
-    /// performed first, if any; call again after [`Opener::ended`].
-    pub(super) fn open(
+    /// Opens pages of the manifest for as long as `next` names one.
+    pub(super) async fn open(
         &mut self,
+        store: &StorePort,
         manifest: &mut Manifest,
         mut next: impl FnMut(&Manifest) -> Option<Link>,
-    ) -> Option<Task> {
+    ) -> Result<(), JobError> {
         let group = manifest.group;
-        while self.reading.is_none() {
-            let link = next(manifest)?;
-            let found = self.remembered.iter().find(|(other, _)| *other == link);
-            match found.map(|(_, found)| found) {
-                Some(Found::Page(bytes)) => {
+        while let Some(link) = next(manifest) {
+            let position = self.remembered.iter().position(|(other, _)| *other == link);
+            if position.is_none() {
+                let found = self.read(store, group, link).await?;
+                self.remembered.truncate(REMEMBERED_MAX - 1);
+                self.remembered.push_front((link, found));
+            }
+            match &self.remembered[position.unwrap_or(0)].1 {
+                Found::Page(bytes) => {
                     let page = Page::linked(bytes, group, &link).expect("it was validated");
                     manifest.open(&link, page.lines(), page.links());
                 }
-                Some(Found::Lines(lines)) => {
+                Found::Lines(lines) => {
                     manifest.open(&link, lines.iter().copied(), std::iter::empty());
                 }
-                None => {
-                    self.reading = Some(Reading {
-                        group,
-                        link,
-                        source: Source::Object(0),
-                        failures: 0,
-                    });
-                }
             }
         }
-        self.reading.as_ref().map(Reading::task)
-    }
-
-    /// Returns whether the job's current task is the opener's.
-    pub(super) const fn is_reading(&self) -> bool {
-        self.reading.is_some()
-    }
-
-    /// Handles the result of the opener's task.
-    pub(super) fn ended(&mut self, result: Result<Outcome, StoreError>) -> Result<(), JobError> {
-        let mut reading = self.reading.take().ok_or(JobError::Confused)?;
-        let bytes = match (&mut reading.source, result) {
-            // A repair that fails leaves the page as lost as it was.
-            (Source::Repair(tasks), _) => {
-                tasks.pop_front();
-                self.reading = (!tasks.is_empty()).then_some(reading);
-                return Ok(());
-            }
-            (_, Ok(Outcome::Bytes(bytes))) => Some(bytes),
-            (_, Err(StoreError::NotFound)) => None,
-            (_, Err(error)) => return Err(error.into()),
-            (_, Ok(_)) => return Err(JobError::Confused),
-        };
-        let (group, link) = (reading.group, reading.link);
-        let objects = link.objects(group);
-        let (found, lost) = match reading.source {
-            Source::Object(nth) => (reading.read_object(nth, bytes, &mut self.damaged), nth),
-            _ => (reading.read_edit(bytes)?, objects.len()),
-        };
-        let Some(found) = found else {
-            self.reading = Some(reading);
-            return Ok(());
-        };
-        if let Found::Page(bytes) = &found
-            && self.repairs
-            && lost > 0
-        {
-            let tasks = objects.into_iter().take(lost).flat_map(|name| {
-                let (delete, pieces) = (Task::Delete { name: name.clone() }, vec![bytes.clone()]);
-                [delete, Task::Create { name, pieces }]
-            });
-            reading.source = Source::Repair(tasks.collect());
-            self.reading = Some(reading);
-        }
-        self.remembered.truncate(REMEMBERED_MAX - 1);
-        self.remembered.push_front((link, found));
         Ok(())
+    }
+
+    /// Records that an object is missing or damaged, and fails unless the job may go on.
+    pub(super) fn note_damage(&mut self, name: String) -> Result<(), JobError> {
+        if !self.damaged.contains(&name) {
+            self.damaged.push(name.clone());
+        }
+        let error = ManifestError::Hash;
+        match self.on_damage {
+            OnDamage::Rebuild | OnDamage::Repair => Ok(()),
+            OnDamage::Fail => Err(JobError::Manifest { name, error }),
+        }
+    }
+
+    /// Reads a page from the first of its objects that is intact, or else from the edits.
+    async fn read(&mut self, store: &StorePort, group: u64, link: Link) -> Result<Found, JobError> {
+        let check = |bytes: Bytes| {
+            Page::linked(&bytes, group, &link)
+                .is_some()
+                .then_some(bytes)
+        };
+        let (mut intact, mut lost) = (None, Vec::new());
+        for name in link.objects(group) {
+            intact = read_checked(store, &name, check).await?;
+            if intact.is_some() {
+                break;
+            }
+            self.note_damage(name.clone())?;
+            lost.push(name);
+        }
+        let found = match intact {
+            Some(bytes) => Found::Page(bytes),
+            None => rebuild(store, group, link).await?,
+        };
+        if let (Found::Page(bytes), OnDamage::Repair) = (&found, self.on_damage) {
+            // A repair that fails leaves the page as lost as it was.
+            for name in lost {
+                _ = store.delete(name.clone()).await;
+                _ = store.create(name, vec![bytes.clone()]).await;
+            }
+        }
+        Ok(found)
     }
 }
 
-impl Reading {
-    fn task(&self) -> Task {
-        match &self.source {
-            Source::Object(nth) => read_whole(self.link.objects(self.group).swap_remove(*nth)),
-            Source::Edit(number, _) => read_whole(name::edit(self.group, *number)),
-            Source::Repair(tasks) => tasks[0].clone(),
-        }
-    }
-
-    /// Counts a damaged response, and returns whether the object is read again, since the damage
-    /// may have happened on the way.
-    const fn tries_again(&mut self) -> bool {
-        self.failures += 1;
-        self.failures < PAGE_READS_MAX
-    }
-
-    /// Returns the page if these are its bytes, and otherwise chooses the next source.
-    fn read_object(
-        &mut self,
-        nth: usize,
-        bytes: Option<Bytes>,
-        damaged: &mut Vec<String>,
-    ) -> Option<Found> {
-        if let Some(bytes) = bytes {
-            if Page::linked(&bytes, self.group, &self.link).is_some() {
-                return Some(Found::Page(bytes));
-            }
-            if self.tries_again() {
-                return None;
-            }
-        }
-        let objects = self.link.objects(self.group);
-        if !damaged.contains(&objects[nth]) {
-            damaged.push(objects[nth].clone());
-        }
-        self.failures = 0;
-        self.source = if nth + 1 < objects.len() {
-            Source::Object(nth + 1)
-        } else {
-            Source::Edit(self.link.added.from, BTreeMap::new())
-        };
-        None
-    }
-
-    /// Applies the next edit to the page's range of indexes, and returns the page once it is
-    /// complete.
-    fn read_edit(&mut self, bytes: Option<Bytes>) -> Result<Option<Found>, JobError> {
-        let (group, link) = (self.group, self.link);
-        let Source::Edit(number, _) = self.source else {
-            return Err(JobError::Confused);
-        };
-        let failed = |name, error| JobError::Manifest { name, error };
-        let edit = bytes.ok_or(ManifestError::Missing);
-        let edit = match edit.and_then(|bytes| Edit::decode(&bytes, group, number)) {
-            Ok(edit) => edit,
-            Err(ManifestError::Hash) if self.tries_again() => return Ok(None),
-            Err(error) => return Err(failed(name::edit(group, number), error)),
-        };
-        self.failures = 0;
-        let Source::Edit(next, lines) = &mut self.source else {
-            return Err(JobError::Confused);
-        };
+/// Applies edits to the range of indexes of a lost page, until they yield the page.
+async fn rebuild(store: &StorePort, group: u64, link: Link) -> Result<Found, JobError> {
+    let mut lines = BTreeMap::<u64, Stored>::new();
+    for number in link.added.from..=link.number.max(link.added.from) {
+        let edit = read_edit(store, group, number).await?;
         for first in &edit.gone {
             lines.remove(first);
         }
@@ -234,18 +177,29 @@ impl Reading {
         if number >= link.added.to && lines.len() as u64 == link.segments {
             let lines: Vec<Stored> = lines.values().copied().collect();
             if link.height > 1 {
-                return Ok(Some(Found::Lines(lines)));
+                return Ok(Found::Lines(lines));
             }
             let (_, bytes) = Content::leaf(group, link.number, &lines).encode();
             if Page::linked(&bytes, group, &link).is_some() {
-                return Ok(Some(Found::Page(bytes)));
+                return Ok(Found::Page(bytes));
             }
         }
-        if number >= link.number {
-            let name = link.objects(group).swap_remove(0);
-            return Err(failed(name, ManifestError::Hash));
+    }
+    let (name, error) = (link.objects(group).swap_remove(0), ManifestError::Hash);
+    Err(JobError::Manifest { name, error })
+}
+
+/// Reads an edit, and reads it again while it does not match its hash.
+async fn read_edit(store: &StorePort, group: u64, number: u64) -> Result<Edit, JobError> {
+    let (name, mut reads) = (name::edit(group, number), 1);
+    loop {
+        let bytes = read_whole(store, &name)
+            .await?
+            .ok_or(ManifestError::Missing);
+        match bytes.and_then(|bytes| Edit::decode(&bytes, group, number)) {
+            Ok(edit) => return Ok(edit),
+            Err(ManifestError::Hash) if reads < PAGE_READS_MAX => reads += 1,
+            Err(error) => return Err(JobError::Manifest { name, error }),
         }
-        *next += 1;
-        Ok(None)
     }
 }

@@ -9,172 +9,89 @@
 
 use std::collections::BTreeSet;
 
-use super::opening::Opener;
-use super::publish::Publish;
-use super::{Job, JobError, Step};
+use super::JobError;
+use super::opening::{OnDamage, Opener};
+use super::publish::read_checkpoint;
 use crate::limits::REFUSALS_MAX;
 use crate::manifest::Manifest;
 use crate::name;
-use crate::store::{Listed, Outcome, StoreError, Task};
+use crate::store_port::StorePort;
 
-enum PruneState {
-    Checkpoint(Box<Publish>),
-    List,
-    /// Opens the branches above these listed pages.
-    Compare(Vec<(u64, String)>, Box<Manifest>),
-    Failed(JobError),
-}
-
-/// The job that prunes one group's pages. Its result is the number of deleted objects.
-pub(super) struct Prune {
-    /// The number of the oldest checkpoint that is kept, and its manifest once that is read.
+/// Deletes the roots and pages that the checkpoint `kept` does not need and that were written before
+/// the Unix time `before`, and returns their number. It lists pages once from each index in
+/// `starts`, or all pages if there is no such index.
+pub(super) async fn prune(
+    store: &StorePort,
+    group: u64,
     kept: u64,
-    manifest: Manifest,
-    /// The Unix time before which an object must have been written to be deleted.
     before: u64,
-    /// The prefix and the start of each listing that is still to come.
-    listings: Vec<(String, String)>,
-    /// True if a listing of pages is continued to its end.
-    is_complete: bool,
-    opener: Opener,
-    live: BTreeSet<String>,
-    doomed: Vec<String>,
-    deleted: u64,
-    refused: usize,
-    state: PruneState,
-}
-
-impl Prune {
-    /// Creates the job, which lists pages once from each index in `starts`, or else all pages.
-    pub(super) fn new(group: u64, kept: u64, before: u64, starts: Option<&[u64]>) -> Self {
-        let pages = name::pages_of(group);
-        let from = |first: &u64| (pages.clone(), format!("{pages}{first:020}"));
-        let mut listings: Vec<_> = starts.unwrap_or(&[0]).iter().map(from).collect();
-        listings.push((name::roots_of(group), String::new()));
-        Self {
-            kept,
-            manifest: Manifest::empty(group),
-            before,
-            listings,
-            is_complete: starts.is_none(),
-            opener: Opener::new(),
-            live: BTreeSet::new(),
-            doomed: Vec::new(),
-            deleted: 0,
-            refused: 0,
-            state: PruneState::Checkpoint(Box::new(Publish::at(group, kept))),
-        }
-    }
-
-    fn listed(&mut self, listed: &[Listed], more: bool) {
-        let group = self.manifest.group;
-        let Some((prefix, _)) = self.listings.pop() else {
-            return;
-        };
-        let are_roots = prefix == name::roots_of(group);
+    starts: &[u64],
+) -> Result<u64, JobError> {
+    let Some(checkpoint) = read_checkpoint(store, group, kept).await? else {
+        return Ok(0);
+    };
+    let (pages, roots) = (name::pages_of(group), name::roots_of(group));
+    let is_complete = starts.is_empty();
+    let starts = if is_complete { &[0] } else { starts };
+    let from = |first: &u64| (pages.clone(), format!("{pages}{first:020}"));
+    let mut listings = Vec::from_iter(starts.iter().map(from));
+    listings.push((roots.clone(), String::new()));
+    let (mut opener, mut deleted, mut refused) = (Opener::new(OnDamage::Fail), 0, 0);
+    while let Some((prefix, after)) = listings.pop() {
+        let (listed, has_more) = store.list(&prefix, &after).await?;
         if let Some(last) = listed.last()
-            && more
-            && (are_roots || self.is_complete)
+            && has_more
+            && (is_complete || prefix == roots)
         {
-            self.listings.push((prefix, last.name.clone()));
+            listings.push((prefix, last.name.clone()));
         }
-        let mut pages = Vec::new();
-        for object in listed.iter().filter(|object| object.written < self.before) {
-            let name = &object.name;
-            if name::number_of_root(group, name).is_some_and(|number| number < self.kept) {
-                self.doomed.push(name.clone());
-            } else if let Some((first, number)) = name::parts_of_page(group, name)
-                && number <= self.kept
+        let (mut doomed, mut candidates) = (Vec::new(), Vec::new());
+        for object in listed.into_iter().filter(|object| object.written < before) {
+            if name::number_of_root(group, &object.name).is_some_and(|number| number < kept) {
+                doomed.push(object.name);
+            } else if let Some((first, number)) = name::parts_of_page(group, &object.name)
+                && number <= kept
             {
-                pages.push((first, name.clone()));
+                candidates.push((first, object.name));
             }
         }
-        if !pages.is_empty() {
-            self.state = PruneState::Compare(pages, Box::new(self.manifest.clone()));
+        match unused_pages(store, &mut opener, &checkpoint, candidates).await {
+            Err(_) if !opener.damaged.is_empty() => break,
+            unused => doomed.extend(unused?),
+        }
+        while let Some(name) = doomed.pop() {
+            match store.delete(name).await? {
+                true => deleted += 1,
+                false => refused += 1,
+            }
+            if refused >= REFUSALS_MAX {
+                return Ok(deleted);
+            }
         }
     }
-
-    /// Finds out which of the listed pages are in the tree. Returns the task that this needs first.
-    fn compare(&mut self) -> Option<Task> {
-        let PruneState::Compare(pages, tree) = &mut self.state else {
-            return None;
-        };
-        let (group, live) = (tree.group, &mut self.live);
-        let firsts = || pages.iter().map(|(first, _)| *first);
-        let (from, to) = (firsts().min().unwrap_or(0), firsts().max().unwrap_or(0));
-        let task = self.opener.open(tree, |tree| {
-            let mut links = tree.links().iter().copied();
-            let branch = links.find(|link| link.height > 1 && link.overlaps(from, to))?;
-            live.extend(branch.objects(group));
-            Some(branch)
-        });
-        if !self.opener.damaged.is_empty() {
-            self.listings.clear();
-        } else if task.is_some() {
-            return task;
-        } else {
-            live.extend(tree.links().iter().flat_map(|link| link.objects(group)));
-            let names = pages.drain(..).map(|(_, name)| name);
-            self.doomed
-                .extend(names.filter(|name| !live.contains(name)));
-        }
-        live.clear();
-        self.state = PruneState::List;
-        None
-    }
+    Ok(deleted)
 }
 
-impl Job for Prune {
-    type Output = u64;
-
-    fn step(&mut self, budget: usize) -> Step<u64> {
-        match &mut self.state {
-            PruneState::Failed(error) => return Step::Failed(error.clone()),
-            PruneState::Checkpoint(publish) if publish.has_met_damage() => return Step::Done(0),
-            PruneState::Checkpoint(publish) => {
-                self.manifest = match publish.step(budget) {
-                    Step::Done(manifest) => manifest,
-                    Step::Ask(task) => return Step::Ask(task),
-                    Step::Again => return Step::Again,
-                    Step::Failed(error) => return Step::Failed(error),
-                };
-                if self.manifest.checkpoint() != self.kept {
-                    self.listings.clear();
-                }
-                self.state = PruneState::List;
-            }
-            PruneState::List | PruneState::Compare(..) => {}
-        }
-        if let Some(task) = self.compare() {
-            return Step::Ask(task);
-        }
-        match (self.doomed.last().cloned(), self.listings.last().cloned()) {
-            _ if self.refused >= REFUSALS_MAX => Step::Done(self.deleted),
-            (Some(name), _) => Step::Ask(Task::Delete { name }),
-            (None, Some((prefix, after))) => Step::Ask(Task::List { prefix, after }),
-            (None, None) => Step::Done(self.deleted),
-        }
-    }
-
-    fn ended(&mut self, result: Result<Outcome, StoreError>) {
-        match (&mut self.state, result) {
-            (PruneState::Checkpoint(publish), result) => publish.ended(result),
-            (PruneState::Compare(..), result) => {
-                if let Err(error) = self.opener.ended(result) {
-                    self.state = PruneState::Failed(error);
-                }
-            }
-            (_, Ok(Outcome::Listed(listed, more))) => self.listed(&listed, more),
-            (_, Ok(Outcome::Done)) => {
-                self.doomed.pop();
-                self.deleted += 1;
-            }
-            (_, Err(error)) if !error.is_passing() && !self.doomed.is_empty() => {
-                self.doomed.pop();
-                self.refused += 1;
-            }
-            (_, Err(error)) => self.state = PruneState::Failed(error.into()),
-            (_, Ok(_)) => self.state = PruneState::Failed(JobError::Confused),
-        }
-    }
+/// Returns those of the pages, each given with its first index, that are not in the checkpoint's tree.
+async fn unused_pages(
+    store: &StorePort,
+    opener: &mut Opener,
+    checkpoint: &Manifest,
+    pages: Vec<(u64, String)>,
+) -> Result<Vec<String>, JobError> {
+    let firsts = || pages.iter().map(|(first, _)| *first);
+    let (Some(from), Some(to)) = (firsts().min(), firsts().max()) else {
+        return Ok(Vec::new());
+    };
+    let (group, mut tree, mut live) = (checkpoint.group, checkpoint.clone(), BTreeSet::new());
+    let next_branch = |tree: &Manifest| {
+        let mut links = tree.links().iter().copied();
+        let branch = links.find(|link| link.height > 1 && link.overlaps(from, to))?;
+        live.extend(branch.objects(group));
+        Some(branch)
+    };
+    opener.open(store, &mut tree, next_branch).await?;
+    live.extend(tree.links().iter().flat_map(|link| link.objects(group)));
+    let names = pages.into_iter().map(|(_, name)| name);
+    Ok(names.filter(|name| !live.contains(name)).collect())
 }

@@ -19,13 +19,17 @@
 
 use std::collections::BTreeSet;
 
-use super::prune::Prune;
-use super::publish::{Change, Publish, Wanted, firsts_of};
+use foundation::executor::Shared;
+
+use super::prune::prune;
+use super::publish::{Change, Publisher, Wanted, firsts_of};
+use super::stepper::Stepper;
 use super::{Job, JobError, Step};
 use crate::limits::{PASS_OBJECTS, REFUSALS_MAX};
 use crate::manifest::{Manifest, ManifestError, PageSizes, SNAPSHOT_EVERY};
 use crate::name::{self, ContentHash};
-use crate::store::{Listed, Outcome, StoreError, Task};
+use crate::store::{Listed, Outcome, StoreError};
+use crate::store_port::StorePort;
 
 /// The result of a sweep.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -68,15 +72,10 @@ impl Marks {
     }
 }
 
-/// The progress of a partial sweep.
-#[derive(Default)]
+/// The progress of a partial sweep of a manifest with pages.
 struct Passes {
-    /// The marks for the next sweep.
-    marks: Option<Marks>,
-    /// The first index of a merge since the last sweep.
-    merged: Option<u64>,
-    /// The index at which each pass starts. It is empty while the manifest has no pages.
-    starts: Vec<u64>,
+    /// The index at which each pass starts.
+    starts: [u64; 3],
     /// The current pass, the referenced objects that it has listed, the first index of its last
     /// object, and that of its first object that was too young to be deleted.
     nth: usize,
@@ -85,41 +84,28 @@ struct Passes {
     young: Option<u64>,
 }
 
-enum SweepState {
-    Manifest(Box<Publish>),
-    /// Lists the edits after the newest known one, to detect a gap in their numbers.
-    Behind,
-    List,
-    /// Reads the pages that may name the listed objects.
-    Compare(Box<Publish>, Vec<Listed>),
-    /// An edit releases the objects to be deleted.
-    GiveUp(Box<Publish>),
-    Delete,
-    Prune(Box<Prune>),
-    Failed(JobError),
+impl Passes {
+    /// Ends the current pass, and moves the marks. Returns the start of the next pass, if any.
+    fn end(&mut self, marks: &mut Marks, has_more: bool) -> Option<u64> {
+        // A first pass that reaches the end has seen everything.
+        let is_all = self.nth == 0 && !has_more;
+        if self.nth == 1 || is_all {
+            marks.recent = self.young.unwrap_or(self.reached);
+        } else if self.nth == 2 {
+            marks.roving = if has_more { self.reached } else { 0 };
+        }
+        self.nth += 1;
+        let start = *self.starts.get(self.nth).filter(|_| !is_all)?;
+        (self.named, self.reached, self.young) = (0, start, None);
+        Some(start)
+    }
 }
 
 /// The job that sweeps one group.
 pub struct Sweep {
     group: u64,
-    /// The Unix time before which an object must have been written to be deleted.
     before: u64,
-    manifest: Manifest,
-    /// True once the segments are swept and the manifest's snapshots are being swept.
-    at_snapshots: bool,
-    /// The name of the oldest snapshot that is kept.
-    oldest_snapshot: String,
-    after: String,
-    more: bool,
-    doomed: BTreeSet<String>,
-    /// Objects that the store refused to delete.
-    refused: BTreeSet<String>,
-    swept: Swept,
-    state: SweepState,
-    /// The sizes of new pages, if the caller allows pages.
-    sizes: Option<PageSizes>,
-    /// `None` if every object is listed.
-    passes: Option<Passes>,
+    stepper: Stepper<Swept>,
 }
 
 impl Sweep {
@@ -130,253 +116,8 @@ impl Sweep {
         Self {
             group,
             before: now.saturating_sub(grace),
-            manifest: Manifest::empty(group),
-            at_snapshots: false,
-            oldest_snapshot: String::new(),
-            after: String::new(),
-            more: true,
-            doomed: BTreeSet::new(),
-            refused: BTreeSet::new(),
-            swept: Swept::default(),
-            state: SweepState::Manifest(Box::new(Publish::partial(
-                Change::Read,
-                Manifest::empty(group),
-                Wanted::Nothing,
-                None,
-            ))),
-            sizes: None,
-            passes: None,
+            stepper: Stepper::new(),
         }
-    }
-
-    /// Lets the sweep's edits move lines into pages of these sizes.
-    pub(crate) const fn with_pages(mut self, sizes: Option<PageSizes>) -> Self {
-        self.sizes = sizes;
-        self
-    }
-
-    /// Makes the sweep partial. `marks` are those that the previous sweep left, and `merged` is the
-    /// first index of a merge since then.
-    pub(crate) fn partial(mut self, marks: Option<Marks>, merged: Option<u64>) -> Self {
-        self.passes = Some(Passes {
-            marks,
-            merged,
-            ..Passes::default()
-        });
-        self
-    }
-
-    /// Returns the group and the marks for its next partial sweep.
-    pub(crate) fn marks(&self) -> Option<(u64, Marks)> {
-        Some((self.group, self.passes.as_ref()?.marks?))
-    }
-
-    fn job(&self, change: Change, wanted: Wanted) -> Box<Publish> {
-        let known = self.manifest.clone();
-        Box::new(Publish::partial(change, known, wanted, self.sizes))
-    }
-
-    /// Chooses where the passes start, if the sweep is partial and the manifest has pages.
-    fn plan_passes(&mut self) {
-        if let Some(passes) = &mut self.passes
-            && !self.manifest.links().is_empty()
-        {
-            let first = || Marks::first(&self.manifest, self.before);
-            let marks = passes.marks.get_or_insert_with(first);
-            marks.recent = marks.recent.min(passes.merged.unwrap_or(u64::MAX));
-            passes.starts = vec![0, marks.recent, marks.roving];
-        }
-    }
-
-    /// Starts the next pass of a partial sweep, if the current one has listed enough.
-    fn end_pass(&mut self) {
-        let Some(passes) = self.passes.as_mut().filter(|one| !one.starts.is_empty()) else {
-            return;
-        };
-        if self.more && passes.named < PASS_OBJECTS {
-            return;
-        }
-        // A first pass that reaches the end has seen everything.
-        let is_all = passes.nth == 0 && !self.more;
-        if let Some(marks) = &mut passes.marks {
-            if passes.nth == 1 || is_all {
-                marks.recent = passes.young.unwrap_or(passes.reached);
-            } else if passes.nth == 2 {
-                marks.roving = if self.more { passes.reached } else { 0 };
-            }
-        }
-        passes.nth += 1;
-        let start = passes.starts.get(passes.nth).filter(|_| !is_all);
-        self.more = start.is_some();
-        if let Some(&start) = start {
-            (passes.named, passes.reached, passes.young) = (0, start, None);
-            self.after = format!("{}{start:020}", name::segments_of(self.group));
-        }
-    }
-
-    /// Adopts a manifest that was just read or changed, and keeps its two newest snapshots from
-    /// deletion.
-    fn read(&mut self, manifest: Manifest) {
-        let newest = manifest.number - manifest.number % SNAPSHOT_EVERY;
-        let oldest = newest.saturating_sub(SNAPSHOT_EVERY);
-        self.oldest_snapshot = name::snapshot(self.group, oldest);
-        self.manifest = manifest;
-    }
-
-    /// Handles the listing of edits after the newest known one. If the next edit exists, the
-    /// manifest is read again. A gap means that edits and their references are lost, so the sweep
-    /// fails.
-    fn behind(&mut self, listed: &[Listed]) {
-        let number = |object: &Listed| name::number_of_edit(self.group, &object.name);
-        let next = self.manifest.number + 1;
-        self.state = match listed.iter().find_map(number) {
-            None => {
-                self.plan_passes();
-                SweepState::List
-            }
-            Some(number) if number == next => {
-                SweepState::Manifest(self.job(Change::Read, Wanted::Nothing))
-            }
-            Some(_) => SweepState::Failed(JobError::Manifest {
-                name: name::edit(self.group, next),
-                error: ManifestError::Missing,
-            }),
-        };
-    }
-
-    fn listed(&mut self, listed: Vec<Listed>, more: bool) {
-        self.more = more && !listed.is_empty();
-        if self.at_snapshots || self.manifest.checkpoint() == 0 {
-            self.compare(&listed);
-        } else {
-            let firsts = firsts_of(self.group, listed.iter().map(|object| &object.name));
-            let publish = self.job(Change::Read, Wanted::Holding(firsts));
-            self.state = SweepState::Compare(publish, listed);
-        }
-    }
-
-    /// Decides which of the listed objects are deleted.
-    fn compare(&mut self, listed: &[Listed]) {
-        self.state = SweepState::List;
-        for object in listed {
-            let (is_young, name) = (object.written >= self.before, &object.name);
-            let is_doomed = if self.at_snapshots {
-                !is_young && *name < self.oldest_snapshot
-            } else {
-                let is_named = self.manifest.names_object(name);
-                self.swept.named += u64::from(is_named);
-                self.swept.young += u64::from(is_young && !is_named);
-                let range = name::range_of(self.group, name);
-                if let (Some(passes), Some((first, _))) = (&mut self.passes, range) {
-                    passes.named += u64::from(is_named);
-                    passes.reached = first;
-                    passes.young = passes.young.or((is_young && !is_named).then_some(first));
-                }
-                // An object whose name has another form is not ours and is never deleted. Passes
-                // may overlap, so an object may have been refused already.
-                !is_named && !is_young && range.is_some() && !self.refused.contains(name)
-            };
-            if is_doomed {
-                self.doomed.insert(name.clone());
-            }
-            self.after.clone_from(name);
-        }
-        if self.at_snapshots {
-            return;
-        }
-        self.end_pass();
-        if !self.doomed.is_empty() {
-            // Refused objects are listed in the edit again, so that the next sweep needs no new
-            // edit for them.
-            let objects = self.doomed.union(&self.refused).cloned().collect();
-            let wanted = Wanted::Holding(firsts_of(self.group, &self.doomed));
-            self.state = SweepState::GiveUp(self.job(Change::Sweep(objects), wanted));
-        }
-    }
-
-    /// Handles the edit that released objects. Objects that were referenced in the meantime are not
-    /// deleted.
-    fn given_up(&mut self, manifest: Manifest) {
-        let goes = |object: &String| manifest.has_swept(object) && !manifest.names_object(object);
-        self.doomed.retain(goes);
-        self.read(manifest);
-        self.state = SweepState::Delete;
-    }
-
-    fn deleted(&mut self, is_refused: bool) {
-        let Some(object) = self.doomed.pop_first() else {
-            return;
-        };
-        if self.at_snapshots {
-            self.swept.snapshots += u64::from(!is_refused);
-        } else {
-            self.swept.deleted += u64::from(!is_refused);
-            self.swept.locked += u64::from(is_refused);
-        }
-        if is_refused {
-            self.refused.insert(object);
-        }
-        // So many refusals mean that the credentials may not delete or that everything is locked,
-        // so stop.
-        if self.refused.len() >= REFUSALS_MAX {
-            self.doomed.clear();
-            (self.at_snapshots, self.more) = (true, false);
-        }
-    }
-
-    /// Advances the nested manifest job, if one is running. Returns `None` if the sweep itself can
-    /// continue.
-    fn publish(&mut self, budget: usize) -> Option<Step<Swept>> {
-        let (SweepState::Manifest(publish)
-        | SweepState::Compare(publish, _)
-        | SweepState::GiveUp(publish)) = &mut self.state
-        else {
-            return None;
-        };
-        let manifest = match publish.step(budget) {
-            Step::Done(manifest) => manifest,
-            Step::Ask(task) => return Some(Step::Ask(task)),
-            Step::Again => return Some(Step::Again),
-            Step::Failed(error) => return Some(Step::Failed(error)),
-        };
-        if matches!(self.state, SweepState::GiveUp(_)) {
-            self.given_up(manifest);
-        } else if let SweepState::Compare(_, listed) = &mut self.state {
-            let listed = std::mem::take(listed);
-            self.read(manifest);
-            self.compare(&listed);
-        } else if manifest.number == 0 {
-            return Some(Step::Done(self.swept));
-        } else {
-            self.read(manifest);
-            self.state = SweepState::Behind;
-        }
-        // The new state may have a nested job as well.
-        self.publish(budget)
-    }
-
-    /// Deletes old pages, which is the last stage of a sweep.
-    fn prune(&mut self, budget: usize) -> Step<Swept> {
-        if let SweepState::Prune(prune) = &mut self.state {
-            return match prune.step(budget) {
-                Step::Done(deleted) => Step::Done(Swept {
-                    snapshots: self.swept.snapshots + deleted,
-                    ..self.swept
-                }),
-                Step::Ask(task) => Step::Ask(task),
-                Step::Again => Step::Again,
-                Step::Failed(error) => Step::Failed(error),
-            };
-        }
-        let kept = self.manifest.checkpoint().saturating_sub(SNAPSHOT_EVERY);
-        if kept == 0 || self.refused.len() >= REFUSALS_MAX {
-            return Step::Done(self.swept);
-        }
-        let starts = self.passes.as_ref().map(|passes| &passes.starts[..]);
-        let starts = starts.filter(|starts| !starts.is_empty());
-        let prune = Prune::new(self.group, kept, self.before, starts);
-        self.state = SweepState::Prune(Box::new(prune));
-        self.prune(budget)
     }
 }
 
@@ -384,56 +125,214 @@ impl Job for Sweep {
     type Output = Swept;
 
     fn step(&mut self, budget: usize) -> Step<Swept> {
-        if let Some(step) = self.publish(budget) {
-            return step;
-        }
-        if let SweepState::Failed(error) = &self.state {
-            return Step::Failed(error.clone());
-        }
-        if matches!(self.state, SweepState::Behind) {
-            return Step::Ask(Task::List {
-                prefix: name::edits_of(self.group),
-                after: name::edit(self.group, self.manifest.number),
-            });
-        }
-        if let Some(name) = self.doomed.first() {
-            self.state = SweepState::Delete;
-            return Step::Ask(Task::Delete { name: name.clone() });
-        }
-        if !self.more && !self.at_snapshots {
-            (self.at_snapshots, self.more) = (true, true);
-            self.after.clear();
-        }
-        if self.more {
-            self.state = SweepState::List;
-            let prefix = if self.at_snapshots {
-                name::snapshots_of(self.group)
-            } else {
-                name::segments_of(self.group)
-            };
-            return Step::Ask(Task::List {
-                prefix,
-                after: self.after.clone(),
-            });
-        }
-        self.prune(budget)
+        let start = |store| Sweeper::new(store, self.group, self.before, None).run(None);
+        self.stepper.step(budget, |swept| *swept, start)
     }
 
     fn ended(&mut self, result: Result<Outcome, StoreError>) {
-        match (&mut self.state, result) {
-            (
-                SweepState::Manifest(publish)
-                | SweepState::Compare(publish, _)
-                | SweepState::GiveUp(publish),
-                result,
-            ) => publish.ended(result),
-            (SweepState::Prune(prune), result) => prune.ended(result),
-            (SweepState::Behind, Ok(Outcome::Listed(listed, _))) => self.behind(&listed),
-            (SweepState::List, Ok(Outcome::Listed(listed, more))) => self.listed(listed, more),
-            (SweepState::Delete, Ok(Outcome::Done)) => self.deleted(false),
-            (SweepState::Delete, Err(error)) if !error.is_passing() => self.deleted(true),
-            (_, Err(error)) => self.state = SweepState::Failed(error.into()),
-            (_, Ok(_)) => self.state = SweepState::Failed(JobError::Confused),
+        self.stepper.ended(result);
+    }
+}
+
+/// The settings of a partial sweep.
+pub(crate) struct Partial {
+    /// The marks that the previous sweep has left. This sweep moves them, even if it fails later.
+    pub(crate) marks: Shared<Option<Marks>>,
+    /// The first index of a merge since the previous sweep.
+    pub(crate) merged: Option<u64>,
+}
+
+/// The procedure that sweeps one group.
+pub(crate) struct Sweeper {
+    store: StorePort,
+    group: u64,
+    /// The Unix time before which an object must have been written to be deleted.
+    before: u64,
+    /// The sizes of new pages, if the caller allows pages.
+    sizes: Option<PageSizes>,
+    manifest: Manifest,
+    /// `None` if every object is listed.
+    passes: Option<Passes>,
+    /// Objects that the store refused to delete.
+    refused: BTreeSet<String>,
+    swept: Swept,
+}
+
+impl Sweeper {
+    pub(crate) fn new(store: StorePort, group: u64, before: u64, sizes: Option<PageSizes>) -> Self {
+        Self {
+            store,
+            group,
+            before,
+            sizes,
+            manifest: Manifest::empty(group),
+            passes: None,
+            refused: BTreeSet::new(),
+            swept: Swept::default(),
         }
     }
+
+    pub(crate) async fn run(mut self, partial: Option<Partial>) -> Result<Swept, JobError> {
+        let reader = Publisher::new(Change::Read, self.manifest.clone(), Wanted::Nothing, None);
+        self.manifest = reader.run(&self.store).await?;
+        if self.manifest.number == 0 {
+            return Ok(self.swept);
+        }
+        self.check_for_later_edits().await?;
+        let marks = match partial {
+            Some(partial) if !self.manifest.links().is_empty() => self.plan_passes(partial),
+            _ => Shared::default(),
+        };
+        self.sweep_segments(&marks).await?;
+        self.sweep_snapshots().await?;
+        let kept = self.manifest.checkpoint().saturating_sub(SNAPSHOT_EVERY);
+        if kept > 0 && !self.is_refused() {
+            let starts = self.passes.as_ref().map_or(&[][..], |all| &all.starts[..]);
+            self.swept.snapshots +=
+                prune(&self.store, self.group, kept, self.before, starts).await?;
+        }
+        Ok(self.swept)
+    }
+
+    async fn publish(&mut self, change: Change, wanted: Wanted) -> Result<(), JobError> {
+        let publisher = Publisher::new(change, self.manifest.clone(), wanted, self.sizes);
+        self.manifest = publisher.run(&self.store).await?;
+        Ok(())
+    }
+
+    /// Lists the edits after the newest known one. If the next edit exists, the manifest is read
+    /// again. A gap means that edits and their references are lost, so the sweep fails.
+    async fn check_for_later_edits(&mut self) -> Result<(), JobError> {
+        let (group, prefix) = (self.group, name::edits_of(self.group));
+        loop {
+            let newest = self.manifest.number;
+            let (listed, _) = self.store.list(&prefix, &name::edit(group, newest)).await?;
+            let number = |object: &Listed| name::number_of_edit(group, &object.name);
+            let Some(later) = listed.iter().find_map(number) else {
+                return Ok(());
+            };
+            if later != newest + 1 {
+                let (name, error) = (name::edit(group, newest + 1), ManifestError::Missing);
+                return Err(JobError::Manifest { name, error });
+            }
+            self.publish(Change::Read, Wanted::Nothing).await?;
+        }
+    }
+
+    /// Chooses where the passes start, and returns the marks that they move.
+    fn plan_passes(&mut self, partial: Partial) -> Shared<Option<Marks>> {
+        let mut marks = partial.marks.lock();
+        let marks = marks.get_or_insert_with(|| Marks::first(&self.manifest, self.before));
+        marks.recent = marks.recent.min(partial.merged.unwrap_or(u64::MAX));
+        self.passes = Some(Passes {
+            starts: [0, marks.recent, marks.roving],
+            nth: 0,
+            named: 0,
+            reached: 0,
+            young: None,
+        });
+        partial.marks.clone()
+    }
+
+    async fn sweep_segments(&mut self, marks: &Shared<Option<Marks>>) -> Result<(), JobError> {
+        let (prefix, mut next) = (name::segments_of(self.group), Some(String::new()));
+        while let Some(after) = next.filter(|_| !self.is_refused()) {
+            let (listed, has_more) = self.store.list(&prefix, &after).await?;
+            if self.manifest.checkpoint() > 0 {
+                let firsts = firsts_of(self.group, listed.iter().map(|object| &object.name));
+                self.publish(Change::Read, Wanted::Holding(firsts)).await?;
+            }
+            let doomed = self.unreferenced(&listed);
+            next = continuation(&listed, has_more);
+            if let (Some(passes), Some(marks)) = (&mut self.passes, &mut *marks.lock())
+                && (next.is_none() || passes.named >= PASS_OBJECTS)
+            {
+                let start = passes.end(marks, next.is_some());
+                next = start.map(|start| format!("{prefix}{start:020}"));
+            }
+            if !doomed.is_empty() {
+                self.release_and_delete(doomed).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts the listed segments, and returns those that are unreferenced and old.
+    fn unreferenced(&mut self, listed: &[Listed]) -> BTreeSet<String> {
+        let mut doomed = BTreeSet::new();
+        for Listed { name, written, .. } in listed {
+            let is_named = self.manifest.names_object(name);
+            let is_young = !is_named && *written >= self.before;
+            self.swept.named += u64::from(is_named);
+            self.swept.young += u64::from(is_young);
+            // An object whose name has another form is not ours and is never deleted.
+            let Some((first, _)) = name::range_of(self.group, name) else {
+                continue;
+            };
+            if let Some(passes) = &mut self.passes {
+                passes.named += u64::from(is_named);
+                passes.reached = first;
+                passes.young = passes.young.or(is_young.then_some(first));
+            }
+            // Passes may overlap, so an object may have been refused already.
+            if !is_named && !is_young && !self.refused.contains(name) {
+                doomed.insert(name.clone());
+            }
+        }
+        doomed
+    }
+
+    /// Releases segments with an edit, and deletes those that nobody has referenced in the meantime.
+    async fn release_and_delete(&mut self, mut doomed: BTreeSet<String>) -> Result<(), JobError> {
+        // Refused objects are listed in the edit again, so that the next sweep needs no new edit
+        // for them.
+        let objects = doomed.union(&self.refused).cloned().collect();
+        let wanted = Wanted::Holding(firsts_of(self.group, &doomed));
+        self.publish(Change::Sweep(objects), wanted).await?;
+        doomed.retain(|name| self.manifest.has_swept(name) && !self.manifest.names_object(name));
+        self.swept.deleted += self.delete(doomed).await?;
+        self.swept.locked = self.refused.len() as u64;
+        Ok(())
+    }
+
+    /// Deletes the old snapshots of the manifest, except for the two newest ones.
+    async fn sweep_snapshots(&mut self) -> Result<(), JobError> {
+        let newest = self.manifest.number - self.manifest.number % SNAPSHOT_EVERY;
+        let oldest_kept = name::snapshot(self.group, newest.saturating_sub(SNAPSHOT_EVERY));
+        let (prefix, mut next) = (name::snapshots_of(self.group), Some(String::new()));
+        while let Some(after) = next.filter(|_| !self.is_refused()) {
+            let (mut listed, has_more) = self.store.list(&prefix, &after).await?;
+            next = continuation(&listed, has_more);
+            listed.retain(|object| object.written < self.before && object.name < oldest_kept);
+            let doomed = listed.into_iter().map(|object| object.name).collect();
+            self.swept.snapshots += self.delete(doomed).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes objects in the order of their names, and returns the number of deleted ones.
+    async fn delete(&mut self, names: BTreeSet<String>) -> Result<u64, JobError> {
+        let mut deleted = 0;
+        for name in names {
+            if self.is_refused() {
+                break;
+            } else if self.store.delete(name.clone()).await? {
+                deleted += 1;
+            } else {
+                self.refused.insert(name);
+            }
+        }
+        Ok(deleted)
+    }
+
+    /// Returns whether the sweep stops. So many refusals mean that the credentials may not delete,
+    /// or that everything is locked.
+    fn is_refused(&self) -> bool {
+        self.refused.len() >= REFUSALS_MAX
+    }
+}
+
+/// Returns the name after which a listing continues, if it does.
+fn continuation(listed: &[Listed], has_more: bool) -> Option<String> {
+    Some(listed.last().filter(|_| has_more)?.name.clone())
 }

@@ -14,15 +14,18 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use foundation::executor::Shared;
 
-use super::download::Download;
+use super::download::Depth;
+use super::stepper::Stepper;
 use super::{Job, JobError, Step};
 use crate::key::{DataKey, WrappedKey};
 use crate::limits::{PART_BYTES, PUT_BYTES_MAX, SEGMENT_BYTES_MAX};
 use crate::mutants;
 use crate::name::Segment;
-use crate::object::Encoder;
+use crate::object::{Encoder, ObjectError};
 use crate::store::{Outcome, StoreError, Task};
+use crate::store_port::StorePort;
 
 /// The shared bytes of a file to upload.
 pub type File = Arc<dyn AsRef<[u8]> + Send + Sync>;
@@ -38,85 +41,35 @@ pub struct Resume {
     pub parts: Vec<String>,
 }
 
-enum UploadState {
-    Key,
-    OpenKey,
-    Encode(Box<Encoder>),
-    Put,
-    Begin,
-    Parts,
-    Complete,
-    /// Checks whether the object exists already, for example after a lost response. If it does, it
-    /// is verified. Otherwise an upload starts.
-    Look {
-        in_parts: bool,
-    },
-    Verify(Box<Download>),
-    Lock(u64),
-    Done,
-    Failed(JobError),
-}
-
 /// The job that uploads one file.
 pub struct Upload {
-    segment: Segment,
-    file: File,
-    is_secret: bool,
-    put_bytes_max: usize,
-    part_bytes: usize,
-    state: UploadState,
-    key: Option<(DataKey, WrappedKey)>,
-    pieces: Vec<Bytes>,
+    plan: UploadPlan,
+    /// The progress that the procedure reports, and a copy of it that can be borrowed.
+    progress: Shared<Option<Resume>>,
     resume: Option<Resume>,
-    /// The number of times that the upload was started again. `lost` is the error that last ended a
-    /// multipart upload.
-    restarts: u32,
-    lost: StoreError,
-    locked_until: Option<u64>,
+    stepper: Stepper<Segment>,
 }
-
-/// The number of times that an upload is started again before the job fails.
-const RESTARTS_MAX: u32 = 3;
 
 impl Upload {
     /// Creates the job. The file is encrypted if `is_secret` is true. `resume` continues an
     /// interrupted multipart upload.
     #[must_use]
     pub fn new(segment: Segment, file: File, is_secret: bool, resume: Option<Resume>) -> Self {
-        let mut upload = Self {
-            segment,
-            file,
-            is_secret,
-            put_bytes_max: PUT_BYTES_MAX,
-            part_bytes: PART_BYTES,
-            state: UploadState::Key,
-            key: None,
-            pieces: Vec::new(),
-            resume: None,
-            restarts: 0,
-            lost: StoreError::NotFound,
-            locked_until: None,
-        };
-        let bytes = (*upload.file).as_ref().len() as u64;
-        if bytes > SEGMENT_BYTES_MAX {
-            upload.state = UploadState::Failed(JobError::TooLarge(SEGMENT_BYTES_MAX));
-        } else if bytes != segment.bytes {
-            upload.state = upload.damaged(crate::object::ObjectError::Length {
-                expected: segment.bytes,
-                found: bytes,
-            });
-        } else if let Some(resume) = resume.filter(|resume| resume.key.is_some() == is_secret) {
-            upload.state = UploadState::OpenKey;
-            upload.resume = Some(resume);
+        let plan = UploadPlan::new(segment, file, is_secret);
+        let resume = plan.usable(resume);
+        Self {
+            plan,
+            progress: Shared::new(resume.clone()),
+            resume,
+            stepper: Stepper::new(),
         }
-        upload
     }
 
     /// Sets the largest size for a single request and the size of a part, for tests and for stores
     /// with other limits.
     #[must_use]
     pub const fn with_sizes(mut self, put_bytes_max: usize, part_bytes: usize) -> Self {
-        (self.put_bytes_max, self.part_bytes) = (put_bytes_max, part_bytes);
+        (self.plan.put_bytes_max, self.plan.part_bytes) = (put_bytes_max, part_bytes);
         self
     }
 
@@ -130,7 +83,7 @@ impl Upload {
     /// Requests a lock on the object until this Unix time, if the store supports locks.
     #[must_use]
     pub const fn locked_until(mut self, second: Option<u64>) -> Self {
-        self.locked_until = second;
+        self.plan.locked_until = second;
         self
     }
 
@@ -144,38 +97,211 @@ impl Upload {
     /// Returns the segment that is being uploaded.
     #[must_use]
     pub const fn segment(&self) -> &Segment {
-        &self.segment
+        &self.plan.segment
+    }
+}
+
+impl Job for Upload {
+    type Output = Segment;
+
+    fn step(&mut self, budget: usize) -> Step<Segment> {
+        let start = |store| self.plan.clone().run(store, self.progress.clone());
+        self.stepper.step(budget, |segment| *segment, start)
     }
 
-    fn damaged(&self, error: crate::object::ObjectError) -> UploadState {
-        UploadState::Failed(JobError::Object {
-            name: self.segment.object(),
-            error,
-        })
+    fn ended(&mut self, result: Result<Outcome, StoreError>) {
+        self.stepper.ended(result);
+        self.resume.clone_from(&self.progress.lock());
+    }
+}
+
+/// The number of times that an upload is started again before the job fails.
+const RESTARTS_MAX: u32 = 3;
+
+/// The file and the settings of one upload.
+#[derive(Clone)]
+pub(crate) struct UploadPlan {
+    segment: Segment,
+    file: File,
+    is_secret: bool,
+    put_bytes_max: usize,
+    part_bytes: usize,
+    pub(crate) locked_until: Option<u64>,
+}
+
+impl UploadPlan {
+    pub(crate) const fn new(segment: Segment, file: File, is_secret: bool) -> Self {
+        Self {
+            segment,
+            file,
+            is_secret,
+            put_bytes_max: PUT_BYTES_MAX,
+            part_bytes: PART_BYTES,
+            locked_until: None,
+        }
     }
 
-    fn begin_encoding(&mut self) {
-        let key = self.key.as_ref().map(|(key, wrapped)| (key, wrapped));
-        self.state = UploadState::Encode(Box::new(Encoder::new(&self.segment, key)));
+    /// Returns the interrupted upload if this one can continue it.
+    pub(crate) fn usable(&self, resume: Option<Resume>) -> Option<Resume> {
+        resume.filter(|resume| resume.key.is_some() == self.is_secret && self.check_size().is_ok())
     }
 
-    fn encoded(&mut self, pieces: Vec<Bytes>) {
-        self.pieces = pieces;
-        let bytes: usize = self.pieces.iter().map(Bytes::len).sum();
-        self.state = if self.resume.is_some() {
-            UploadState::Parts
-        } else if bytes <= self.put_bytes_max {
-            UploadState::Put
-        } else {
-            UploadState::Look { in_parts: true }
-        };
+    /// Performs the upload. `progress` has the multipart upload for as long as one is in progress.
+    pub(crate) async fn run(
+        self,
+        store: StorePort,
+        progress: Shared<Option<Resume>>,
+    ) -> Result<Segment, JobError> {
+        self.check_size()?;
+        let key = self.key(&store, &progress).await?;
+        let mut encoder = Encoder::new(&self.segment, key.as_ref().map(|key| (&key.0, &key.1)));
+        loop {
+            let budget = store.take_budget().await;
+            if encoder.step((*self.file).as_ref(), budget) {
+                break;
+            }
+        }
+        let (name, pieces) = (self.segment.object(), encoder.finish());
+        self.write(&store, &progress, &pieces, key.map(|key| key.1))
+            .await?;
+        store
+            .download(&name, Some(self.segment), Depth::Verify)
+            .await?;
+        if let Some(until) = self.locked_until {
+            match store.change(Task::Lock { name, until }).await {
+                // If the store has no locks, only Quorate itself protects locked files.
+                Ok(()) | Err(JobError::Store(StoreError::Unsupported)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(self.segment)
+    }
+
+    fn check_size(&self) -> Result<(), JobError> {
+        let (expected, found) = (self.segment.bytes, (*self.file).as_ref().len() as u64);
+        if found > SEGMENT_BYTES_MAX {
+            return Err(JobError::TooLarge(SEGMENT_BYTES_MAX));
+        }
+        if found != expected {
+            let (name, error) = (
+                self.segment.object(),
+                ObjectError::Length { expected, found },
+            );
+            return Err(JobError::Object { name, error });
+        }
+        Ok(())
+    }
+
+    /// Returns the key of the parts that are uploaded already, or else a new one.
+    async fn key(
+        &self,
+        store: &StorePort,
+        progress: &Shared<Option<Resume>>,
+    ) -> Result<Option<(DataKey, WrappedKey)>, JobError> {
+        if !self.is_secret {
+            return Ok(None);
+        }
+        loop {
+            let earlier = progress.lock().clone().and_then(|resume| resume.key);
+            let is_resumed = earlier.is_some();
+            match store.key(earlier.map_or(Task::NewKey, Task::OpenKey)).await {
+                Ok((key, wrapped)) => return Ok(Some(mutants::of_object(key, wrapped))),
+                // The key of the uploaded parts may have been destroyed, so start again.
+                Err(JobError::Store(StoreError::Key(_))) if is_resumed => *progress.lock() = None,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Returns once the store has an object under the segment's name, which is not verified yet.
+    async fn write(
+        &self,
+        store: &StorePort,
+        progress: &Shared<Option<Resume>>,
+        pieces: &[Bytes],
+        key: Option<WrappedKey>,
+    ) -> Result<(), JobError> {
+        let name = || self.segment.object();
+        let mut resume = progress.lock().clone();
+        let is_large = pieces.iter().map(Bytes::len).sum::<usize>() > self.put_bytes_max;
+        let mut in_parts = is_large || resume.is_some();
+        // Only a single request is conditional. Any failed attempt may have created the object.
+        let mut may_exist = is_large && resume.is_none();
+        let (mut restarts, mut last_error) = (0, StoreError::NotFound);
+        loop {
+            if std::mem::replace(&mut may_exist, true) {
+                if store.exists(name()).await? {
+                    return Ok(());
+                } else if restarts > RESTARTS_MAX {
+                    return Err(last_error.into());
+                }
+                restarts += u32::from(!in_parts);
+            }
+            if in_parts && resume.is_none() {
+                resume = begin(store, name(), key.clone()).await?;
+                in_parts = resume.is_some();
+            }
+            let Some(resume) = resume.take() else {
+                if store.create(name(), pieces.to_vec()).await? {
+                    return Ok(());
+                }
+                continue;
+            };
+            match self.write_parts(store, progress, pieces, resume).await {
+                Ok(()) => {
+                    *progress.lock() = None;
+                    return Ok(());
+                }
+                Err(JobError::Store(error)) if !error.is_passing() => {
+                    *progress.lock() = None;
+                    (restarts, last_error) = (restarts + 1, error);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Uploads the parts that a multipart upload lacks, and completes it.
+    async fn write_parts(
+        &self,
+        store: &StorePort,
+        progress: &Shared<Option<Resume>>,
+        object: &[Bytes],
+        mut resume: Resume,
+    ) -> Result<(), JobError> {
+        loop {
+            *progress.lock() = Some(resume.clone());
+            let (name, upload) = (self.segment.object(), resume.upload.clone());
+            let part = resume.parts.len();
+            let pieces = self.part(object, part);
+            if pieces.is_empty() {
+                let parts = resume.parts;
+                return store
+                    .change(Task::Complete {
+                        name,
+                        upload,
+                        parts,
+                    })
+                    .await;
+            }
+            let task = Task::Part {
+                name,
+                upload,
+                part,
+                pieces,
+            };
+            let Outcome::Part(tag) = store.perform(task).await? else {
+                return Err(JobError::Confused);
+            };
+            resume.parts.push(tag);
+        }
     }
 
     /// Returns the slices of the encoded object that form the part with this number.
-    fn part(&self, number: usize) -> Vec<Bytes> {
+    fn part(&self, object: &[Bytes], number: usize) -> Vec<Bytes> {
         let (mut skip, mut wanted) = (number * self.part_bytes, self.part_bytes);
         let mut part = Vec::new();
-        for piece in &self.pieces {
+        for piece in object {
             let from = skip.min(piece.len());
             skip -= from;
             let to = (from + wanted).min(piece.len());
@@ -189,163 +315,19 @@ impl Upload {
         }
         part
     }
-
-    fn verify(&self) -> UploadState {
-        UploadState::Verify(Box::new(Download::new(self.segment, false)))
-    }
-
-    fn ask(&mut self) -> Step<Segment> {
-        let name = self.segment.object();
-        let upload = self.resume.as_ref().map(|resume| resume.upload.clone());
-        match &self.state {
-            UploadState::Key if !self.is_secret => {
-                self.begin_encoding();
-                Step::Again
-            }
-            UploadState::Key => Step::Ask(Task::NewKey),
-            UploadState::OpenKey => {
-                match self.resume.as_ref().and_then(|resume| resume.key.clone()) {
-                    Some(wrapped) => Step::Ask(Task::OpenKey(wrapped)),
-                    None => {
-                        self.begin_encoding();
-                        Step::Again
-                    }
-                }
-            }
-            UploadState::Put => Step::Ask(Task::Create {
-                name,
-                pieces: self.pieces.clone(),
-            }),
-            UploadState::Begin => Step::Ask(Task::Begin { name }),
-            UploadState::Parts => {
-                let parts = self.resume.as_ref().map_or(0, |resume| resume.parts.len());
-                let pieces = self.part(parts);
-                let upload = upload.unwrap_or_default();
-                if pieces.is_empty() {
-                    self.state = UploadState::Complete;
-                    return Step::Again;
-                }
-                Step::Ask(Task::Part {
-                    name,
-                    upload,
-                    part: parts,
-                    pieces,
-                })
-            }
-            UploadState::Complete => Step::Ask(Task::Complete {
-                name,
-                upload: upload.unwrap_or_default(),
-                parts: self
-                    .resume
-                    .as_ref()
-                    .map(|resume| resume.parts.clone())
-                    .unwrap_or_default(),
-            }),
-            UploadState::Look { .. } => Step::Ask(Task::Head { name }),
-            UploadState::Lock(until) => Step::Ask(Task::Lock {
-                name,
-                until: *until,
-            }),
-            UploadState::Done => Step::Done(self.segment),
-            UploadState::Failed(error) => Step::Failed(error.clone()),
-            UploadState::Encode(_) | UploadState::Verify(_) => Step::Again,
-        }
-    }
 }
 
-impl Job for Upload {
-    type Output = Segment;
-
-    fn step(&mut self, budget: usize) -> Step<Segment> {
-        match &mut self.state {
-            UploadState::Encode(encoder) => {
-                if encoder.step((*self.file).as_ref(), budget)
-                    && let UploadState::Encode(encoder) =
-                        std::mem::replace(&mut self.state, UploadState::Put)
-                {
-                    self.encoded(encoder.finish());
-                }
-                Step::Again
-            }
-            UploadState::Verify(download) => match download.step(budget) {
-                Step::Done(_) => {
-                    self.state = self
-                        .locked_until
-                        .map_or(UploadState::Done, UploadState::Lock);
-                    Step::Again
-                }
-                Step::Ask(task) => Step::Ask(task),
-                Step::Again => Step::Again,
-                Step::Failed(error) => Step::Failed(error),
-            },
-            _ => self.ask(),
-        }
-    }
-
-    fn ended(&mut self, result: Result<Outcome, StoreError>) {
-        let state = std::mem::replace(&mut self.state, UploadState::Put);
-        self.state = match (state, result) {
-            (UploadState::Verify(mut download), result) => {
-                download.ended(result);
-                UploadState::Verify(download)
-            }
-            (UploadState::Key | UploadState::OpenKey, Ok(Outcome::Key(key, wrapped))) => {
-                self.key = Some(mutants::of_object(key, wrapped));
-                self.begin_encoding();
-                return;
-            }
-            // The key of the uploaded parts may have been destroyed, so start again with a new key.
-            (UploadState::OpenKey, Err(StoreError::Key(_))) => {
-                self.resume = None;
-                UploadState::Key
-            }
-            (UploadState::Put, Ok(Outcome::Done)) => self.verify(),
-            // If the store has no locks, only Quorate itself protects locked files.
-            (UploadState::Lock(_), Ok(Outcome::Done) | Err(StoreError::Unsupported)) => {
-                UploadState::Done
-            }
-            // The object exists already, perhaps from an earlier attempt of this upload, so verify
-            // it.
-            (UploadState::Put, Err(StoreError::Exists)) => UploadState::Look { in_parts: false },
-            // A store without multipart uploads gets the object in one request.
-            (UploadState::Begin, Err(StoreError::Unsupported)) => UploadState::Put,
-            (UploadState::Begin, Ok(Outcome::Begun(upload))) => {
-                self.resume = Some(Resume {
-                    upload,
-                    key: self.key.as_ref().map(|(_, wrapped)| wrapped.clone()),
-                    parts: Vec::new(),
-                });
-                UploadState::Parts
-            }
-            (UploadState::Parts, Ok(Outcome::Part(part))) => {
-                if let Some(resume) = &mut self.resume {
-                    resume.parts.push(part);
-                }
-                UploadState::Parts
-            }
-            (UploadState::Complete, Ok(Outcome::Done)) => {
-                self.resume = None;
-                self.verify()
-            }
-            (UploadState::Parts | UploadState::Complete, Err(error)) if !error.is_passing() => {
-                self.resume = None;
-                self.restarts += 1;
-                self.lost = error;
-                UploadState::Look { in_parts: true }
-            }
-            (UploadState::Look { .. }, Ok(Outcome::Length(..))) => self.verify(),
-            (UploadState::Look { .. }, Err(StoreError::NotFound))
-                if self.restarts > RESTARTS_MAX =>
-            {
-                UploadState::Failed(JobError::Store(self.lost.clone()))
-            }
-            (UploadState::Look { in_parts: true }, Err(StoreError::NotFound)) => UploadState::Begin,
-            (UploadState::Look { in_parts: false }, Err(StoreError::NotFound)) => {
-                self.restarts += 1;
-                UploadState::Put
-            }
-            (_, Err(error)) => UploadState::Failed(error.into()),
-            (_, Ok(_)) => UploadState::Failed(JobError::Confused),
-        };
+/// Begins a multipart upload. Returns `None` if the store has no such uploads.
+async fn begin(
+    store: &StorePort,
+    name: String,
+    key: Option<WrappedKey>,
+) -> Result<Option<Resume>, JobError> {
+    let parts = Vec::new();
+    match store.perform(Task::Begin { name }).await {
+        Ok(Outcome::Begun(upload)) => Ok(Some(Resume { upload, key, parts })),
+        Ok(_) => Err(JobError::Confused),
+        Err(StoreError::Unsupported) => Ok(None),
+        Err(error) => Err(error.into()),
     }
 }

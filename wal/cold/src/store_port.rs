@@ -1,0 +1,246 @@
+//! The port through which a procedure sends its requests to the store, and the one place that
+//! retries them.
+//!
+//! The procedure's owner delivers the store's results with [`StorePort::answer`], runs the
+//! procedure with [`StorePort::poll`], and passes its new requests on with [`StorePort::submit`].
+
+use std::ops::Range;
+use std::pin::Pin;
+use std::task::Poll;
+
+use bytes::Bytes;
+use foundation::executor::{Clock, Port, Shared, until};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::jobs::JobError;
+use crate::key::{DataKey, WrappedKey};
+use crate::retry;
+use crate::store::{Busy, Listed, Outcome, StoreError, Task};
+
+/// The maximum number of bytes that a procedure takes from the work budget at a time.
+const SLICE_BYTES: usize = 256 << 10;
+
+/// A procedure's access to the store, to the time and to the work budget. Clones share them.
+#[derive(Clone)]
+pub struct StorePort {
+    tasks: Port<Task, Result<Outcome, StoreError>>,
+    clock: Clock,
+    pub(crate) state: Shared<PortState>,
+    attempts: u32,
+}
+
+/// The state that a procedure shares with its owner.
+#[derive(Default)]
+pub(crate) struct PortState {
+    /// A request that the store was too busy to accept.
+    refused: Option<(u64, Task)>,
+    submitted: u64,
+    created_bytes: u64,
+    /// The random number for the next backoff. Without one, it is derived from the time.
+    pub(crate) jitter: Option<u64>,
+    /// The consecutive failures of the latest request.
+    pub(crate) failures: u32,
+    /// The error that has caused the latest retry.
+    pub(crate) retried: Option<StoreError>,
+    /// The bytes that the procedure may still process in this poll.
+    pub(crate) budget: usize,
+    /// True if the last poll has stopped because the budget was used up.
+    pub(crate) lacks_budget: bool,
+}
+
+impl StorePort {
+    /// Creates a port that gives a request up after this many temporary failures.
+    #[must_use]
+    pub fn new(attempts: u32) -> Self {
+        Self {
+            tasks: Port::default(),
+            clock: Clock::default(),
+            state: Shared::default(),
+            attempts,
+        }
+    }
+
+    /// Returns a handle of the same port that gives a request up after this many temporary failures.
+    #[must_use]
+    pub fn with_attempts(&self, attempts: u32) -> Self {
+        Self {
+            attempts,
+            ..self.clone()
+        }
+    }
+
+    /// Returns the monotonic clock.
+    #[must_use]
+    pub const fn clock(&self) -> &Clock {
+        &self.clock
+    }
+
+    /// Delivers the result of the request with this token.
+    pub fn answer(&self, token: u64, result: Result<Outcome, StoreError>) {
+        self.tasks.answer(token, result);
+    }
+
+    /// Runs a procedure until it waits, ends or has processed about `budget` bytes.
+    pub fn poll<F>(&self, procedure: Pin<&mut F>, now: u64, budget: usize) -> Poll<F::Output>
+    where
+        F: Future + ?Sized,
+    {
+        let mut state = self.state.lock();
+        (state.budget, state.lacks_budget) = (budget, false);
+        drop(state);
+        self.clock.poll(procedure, now)
+    }
+
+    /// Passes the new requests to `submit` in order. One that is refused is the first of the next call.
+    pub fn submit(&self, mut submit: impl FnMut(u64, Task) -> Result<(), Busy>) {
+        let mut state = self.state.lock();
+        while let Some((token, task)) = state.refused.take().or_else(|| self.tasks.next_request()) {
+            if submit(token, task.clone()).is_err() {
+                state.refused = Some((token, task));
+                break;
+            }
+            state.submitted += 1;
+        }
+    }
+
+    /// Returns the number of requests that the store has accepted, including retries.
+    #[must_use]
+    pub fn submitted(&self) -> u64 {
+        self.state.lock().submitted
+    }
+
+    /// Returns the total size of the objects that single requests have created.
+    #[must_use]
+    pub fn created_bytes(&self) -> u64 {
+        self.state.lock().created_bytes
+    }
+
+    /// Performs one request, and repeats it with backoff while it fails temporarily.
+    ///
+    /// # Errors
+    /// Returns the last error of the store.
+    pub async fn perform(&self, task: Task) -> Result<Outcome, StoreError> {
+        let mut failures = 0;
+        loop {
+            let result = self.tasks.send(task.clone()).await;
+            let backoff = {
+                let mut state = self.state.lock();
+                failures += 1;
+                match result {
+                    Err(error) if error.is_passing() && failures < self.attempts => {
+                        (state.failures, state.retried) = (failures, Some(error));
+                    }
+                    result => {
+                        if let (Task::Create { pieces, .. }, Ok(_)) = (&task, &result) {
+                            state.created_bytes +=
+                                pieces.iter().map(Bytes::len).sum::<usize>() as u64;
+                        }
+                        state.failures = 0;
+                        return result;
+                    }
+                }
+                let of_time = || xxh3_64(&self.clock.now().to_le_bytes());
+                retry::wait(failures, state.jitter.take().unwrap_or_else(of_time))
+            };
+            self.clock.sleep(backoff).await;
+        }
+    }
+
+    /// Waits until the work budget has room, and returns the bytes that may be processed.
+    pub(crate) async fn take_budget(&self) -> usize {
+        until(|| {
+            let mut state = self.state.lock();
+            let slice = state.budget.min(SLICE_BYTES);
+            (state.budget, state.lacks_budget) = (state.budget - slice, slice == 0);
+            (slice > 0).then_some(slice)
+        })
+        .await
+    }
+
+    /// Returns these bytes of an object, or fewer if it ends before them.
+    ///
+    /// # Errors
+    /// Fails if the object is missing or the store fails.
+    pub async fn get(&self, name: &str, range: Range<u64>) -> Result<Bytes, JobError> {
+        let name = name.to_owned();
+        match self.perform(Task::Get { name, range }).await? {
+            Outcome::Bytes(bytes) => Ok(bytes),
+            _ => Err(JobError::Confused),
+        }
+    }
+
+    /// Returns the first objects with this prefix whose names sort after `after`, and whether more
+    /// follow.
+    ///
+    /// # Errors
+    /// Fails if the store fails.
+    pub async fn list(&self, prefix: &str, after: &str) -> Result<(Vec<Listed>, bool), JobError> {
+        let (prefix, after) = (prefix.to_owned(), after.to_owned());
+        match self.perform(Task::List { prefix, after }).await? {
+            Outcome::Listed(listed, has_more) => Ok((listed, has_more)),
+            _ => Err(JobError::Confused),
+        }
+    }
+
+    /// Returns all objects with this prefix whose names sort after `after`.
+    ///
+    /// # Errors
+    /// Fails if the store fails.
+    pub async fn list_all(&self, prefix: &str, after: &str) -> Result<Vec<Listed>, JobError> {
+        let mut all: Vec<Listed> = Vec::new();
+        loop {
+            let after = all.last().map_or(after, |last| &last.name);
+            let (listed, has_more) = self.list(prefix, after).await?;
+            let is_last = !has_more || listed.is_empty();
+            all.extend(listed);
+            if is_last {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Performs [`Task::NewKey`] or [`Task::OpenKey`].
+    ///
+    /// # Errors
+    /// Fails if the key provider fails.
+    pub async fn key(&self, task: Task) -> Result<(DataKey, WrappedKey), JobError> {
+        match self.perform(task).await? {
+            Outcome::Key(key, wrapped) => Ok((key, wrapped)),
+            _ => Err(JobError::Confused),
+        }
+    }
+
+    /// Performs a task that has no return value.
+    pub(crate) async fn change(&self, task: Task) -> Result<(), JobError> {
+        match self.perform(task).await? {
+            Outcome::Done => Ok(()),
+            _ => Err(JobError::Confused),
+        }
+    }
+
+    /// Returns whether an object exists.
+    pub(crate) async fn exists(&self, name: String) -> Result<bool, JobError> {
+        match self.perform(Task::Head { name }).await {
+            Ok(Outcome::Length(..)) => Ok(true),
+            Ok(_) => Err(JobError::Confused),
+            Err(StoreError::NotFound) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Creates an object. Returns false if it exists, perhaps because a response was lost.
+    pub(crate) async fn create(&self, name: String, pieces: Vec<Bytes>) -> Result<bool, JobError> {
+        match self.change(Task::Create { name, pieces }).await {
+            Err(JobError::Store(StoreError::Exists)) => Ok(false),
+            result => result.map(|()| true),
+        }
+    }
+
+    /// Deletes an object. Returns false if the store refuses.
+    pub(crate) async fn delete(&self, name: String) -> Result<bool, JobError> {
+        match self.change(Task::Delete { name }).await {
+            Err(JobError::Store(error)) if !error.is_passing() => Ok(false),
+            result => result.map(|()| true),
+        }
+    }
+}

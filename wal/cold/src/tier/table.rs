@@ -1,0 +1,276 @@
+//! The running jobs of a tier, with the limits on their number and on their memory.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::task::Poll;
+
+use foundation::executor::{Procedure, Shared};
+
+use super::{Ending, Finished, JOBS_MAX, JobId, TierBusy, TierCounts};
+use crate::jobs::JobError;
+use crate::jobs::download::Depth;
+use crate::jobs::publish::{Bounds, Change, Publisher, Wanted};
+use crate::jobs::sweep::{Marks, Partial, Sweeper};
+use crate::jobs::upload::{File, Resume, UploadPlan};
+use crate::manifest::{Manifest, PageSizes};
+use crate::name::Segment;
+use crate::retry::ATTEMPTS_MAX;
+use crate::store::{ObjectStore, Outcome, StoreError};
+use crate::store_port::StorePort;
+
+/// The number of consecutive failures after which a store is reported as unreachable. They take a
+/// few seconds.
+const STUCK_AFTER: u32 = 5;
+
+struct RunningJob {
+    /// The lock makes a tier `Sync`, which a bare procedure is not.
+    procedure: Shared<Procedure<'static, Result<Finished, JobError>>>,
+    port: StorePort,
+    /// The port's token for the job's one request in flight. The store knows it by the job's id.
+    token: Option<u64>,
+    /// True if the job can continue without an answer from the store.
+    is_ready: bool,
+    bytes: u64,
+    progress: Progress,
+}
+
+/// The state of a job that matters even if the job does not succeed.
+enum Progress {
+    None,
+    Upload(Segment, Shared<Option<Resume>>),
+    /// The group and the marks of a partial sweep.
+    Sweep(u64, Shared<Option<Marks>>),
+}
+
+/// The part of a tier that is independent of the type of its store.
+#[derive(Default)]
+pub(crate) struct JobTable {
+    running: BTreeMap<JobId, RunningJob>,
+    last_id: u64,
+    bytes: u64,
+    bytes_max: u64,
+    /// True if uploads are encrypted.
+    is_secret: bool,
+    /// The positions at which the next partial sweep continues, for each group that has pages.
+    marks: BTreeMap<u64, Marks>,
+    /// The groups whose manifests may have pages, with the sizes of new ones.
+    pub(super) page_sizes: BTreeMap<u64, PageSizes>,
+    pub(super) finished: VecDeque<Ending>,
+    pub(super) counts: TierCounts,
+    pub(super) trouble: Option<String>,
+}
+
+impl JobTable {
+    pub(super) const fn new(is_secret: bool, bytes_max: u64) -> Self {
+        Self {
+            running: BTreeMap::new(),
+            last_id: 0,
+            bytes: 0,
+            bytes_max,
+            is_secret,
+            marks: BTreeMap::new(),
+            page_sizes: BTreeMap::new(),
+            finished: VecDeque::new(),
+            counts: TierCounts {
+                tasks: 0,
+                repeated: 0,
+                done: 0,
+                failed: 0,
+                uploaded_bytes: 0,
+                downloaded_bytes: 0,
+            },
+            trouble: None,
+        }
+    }
+
+    /// Starts a procedure that holds a file of `bytes`, and that sends one request at a time.
+    pub(super) fn start<F: Future<Output = Result<Finished, JobError>> + Send + 'static>(
+        &mut self,
+        bytes: u64,
+        procedure: impl FnOnce(StorePort) -> F,
+    ) -> Result<JobId, TierBusy> {
+        self.start_with(bytes, Progress::None, procedure)
+    }
+
+    fn start_with<F: Future<Output = Result<Finished, JobError>> + Send + 'static>(
+        &mut self,
+        bytes: u64,
+        progress: Progress,
+        procedure: impl FnOnce(StorePort) -> F,
+    ) -> Result<JobId, TierBusy> {
+        let is_full = self.bytes > 0 && self.bytes + bytes > self.bytes_max;
+        if self.running.len() >= JOBS_MAX || (bytes > 0 && is_full) {
+            return Err(TierBusy);
+        }
+        (self.last_id, self.bytes) = (self.last_id + 1, self.bytes + bytes);
+        let (id, port) = (JobId(self.last_id), StorePort::new(ATTEMPTS_MAX));
+        let job = RunningJob {
+            procedure: Shared::new(Box::pin(procedure(port.clone()))),
+            port,
+            token: None,
+            is_ready: true,
+            bytes,
+            progress,
+        };
+        self.running.insert(id, job);
+        Ok(id)
+    }
+
+    pub(crate) fn upload(
+        &mut self,
+        segment: Segment,
+        file: File,
+        resume: Option<Resume>,
+        locked_until: Option<u64>,
+    ) -> Result<JobId, TierBusy> {
+        let mut plan = UploadPlan::new(segment, file, self.is_secret);
+        plan.locked_until = locked_until;
+        let resume = Shared::new(plan.usable(resume));
+        let progress = Progress::Upload(segment, resume.clone());
+        self.start_with(segment.bytes, progress, |store| async move {
+            plan.run(store, resume).await.map(Finished::Uploaded)
+        })
+    }
+
+    pub(crate) fn download(&mut self, segment: Segment, depth: Depth) -> Result<JobId, TierBusy> {
+        let bytes = segment.bytes * u64::from(depth == Depth::Keep);
+        self.start(bytes, |store| async move {
+            let name = segment.object();
+            Ok(match store.download(&name, Some(segment), depth).await? {
+                Some(file) => Finished::Downloaded(segment, file),
+                None => Finished::Verified(segment),
+            })
+        })
+    }
+
+    pub(crate) fn publish(
+        &mut self,
+        change: Change,
+        known: Manifest,
+        wanted: Wanted,
+        bounds: Bounds,
+    ) -> Result<JobId, TierBusy> {
+        let sizes = self.page_sizes.get(&known.group).copied();
+        let mut publisher = Publisher::new(change, known, wanted, sizes);
+        publisher.bounds = bounds;
+        self.start(0, |store| async move {
+            publisher.run(&store).await.map(Finished::Published)
+        })
+    }
+
+    /// Starts a sweep that lists only a part of a large group, and continues the previous one.
+    /// `merged` is the first index of a merge since then.
+    pub(crate) fn sweep_part(
+        &mut self,
+        group: u64,
+        before: u64,
+        merged: Option<u64>,
+    ) -> Result<JobId, TierBusy> {
+        let marks = Shared::new(self.marks.get(&group).copied());
+        self.sweep(group, before, Some(Partial { marks, merged }))
+    }
+
+    /// Starts a sweep of the objects that were written before the Unix time `before`.
+    pub(super) fn sweep(
+        &mut self,
+        group: u64,
+        before: u64,
+        partial: Option<Partial>,
+    ) -> Result<JobId, TierBusy> {
+        let sizes = self.page_sizes.get(&group).copied();
+        let progress = match &partial {
+            Some(partial) => Progress::Sweep(group, partial.marks.clone()),
+            None => Progress::None,
+        };
+        self.start_with(0, progress, |store| async move {
+            let sweeper = Sweeper::new(store, group, before, sizes);
+            sweeper.run(partial).await.map(Finished::Swept)
+        })
+    }
+
+    /// Delivers the result of a job's request. `dice` returns random numbers for the backoff.
+    pub(super) fn answer(
+        &mut self,
+        id: JobId,
+        result: Result<Outcome, StoreError>,
+        dice: &mut dyn FnMut() -> u64,
+    ) {
+        if let Some(job) = self.running.get_mut(&id)
+            && let Some(token) = job.token.take()
+        {
+            if result.as_ref().is_err_and(StoreError::is_passing) {
+                job.port.state.lock().jitter = Some(dice());
+            }
+            job.port.answer(token, result);
+        }
+    }
+
+    /// Polls the jobs, the oldest first, and submits their requests. They share the `budget`.
+    pub(super) fn advance(&mut self, store: &mut dyn ObjectStore, now: u64, budget: usize) {
+        let (mut budget, mut ended) = (budget.max(1), Vec::new());
+        for (id, job) in self
+            .running
+            .iter_mut()
+            .filter(|(_, job)| job.token.is_none())
+        {
+            let progress = job.port.poll(job.procedure.lock().as_mut(), now, budget);
+            if let Poll::Ready(result) = progress {
+                ended.push((*id, result));
+            }
+            job.port.submit(|token, task| {
+                store.submit(id.0, task)?;
+                job.token = Some(token);
+                self.counts.tasks += 1;
+                Ok(())
+            });
+            let mut state = job.port.state.lock();
+            (budget, job.is_ready) = (state.budget, state.lacks_budget);
+            if let Some(error) = state.retried.take() {
+                self.counts.repeated += 1;
+                self.trouble = Some(error.to_string());
+            }
+        }
+        for (id, result) in ended {
+            self.finish(id, result);
+        }
+    }
+
+    fn finish(&mut self, id: JobId, result: Result<Finished, JobError>) {
+        if let Some(job) = self.running.remove(&id) {
+            self.bytes -= job.bytes;
+            if let Progress::Sweep(group, marks) = &job.progress {
+                self.marks.extend(marks.lock().map(|marks| (*group, marks)));
+            }
+        }
+        self.counts.done += u64::from(result.is_ok());
+        match &result {
+            Ok(Finished::Uploaded(segment)) => self.counts.uploaded_bytes += segment.bytes,
+            Ok(Finished::Downloaded(segment, _)) => self.counts.downloaded_bytes += segment.bytes,
+            Ok(_) => {}
+            Err(error) => {
+                self.counts.failed += 1;
+                self.trouble = Some(error.to_string());
+            }
+        }
+        self.finished.push_back((id, result));
+    }
+
+    pub(super) fn resume_of(&self, id: JobId) -> Option<(Segment, Resume)> {
+        match &self.running.get(&id)?.progress {
+            Progress::Upload(segment, resume) => Some((*segment, resume.lock().clone()?)),
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.running.is_empty() && self.finished.is_empty()
+    }
+
+    pub(super) fn is_ready(&self) -> bool {
+        self.running.values().any(|job| job.is_ready)
+    }
+
+    pub(super) fn is_stuck(&self) -> bool {
+        let is_stuck = |job: &RunningJob| job.port.state.lock().failures >= STUCK_AFTER;
+        self.running.values().any(is_stuck)
+    }
+}
