@@ -19,7 +19,6 @@ mod periods;
 
 use std::collections::BTreeSet;
 
-use cold::jobs::groups::Groups;
 use cold::name::Segment;
 
 pub use self::error::{RouteError, utc};
@@ -331,7 +330,7 @@ impl<'a> Survey<'a> {
         if newest_moment(self.store, u64::MAX).await?.is_some() {
             return Ok(RouteError::Incomplete);
         }
-        let groups = self.store.run(Groups::new()).await;
+        let groups = self.store.port.groups().await;
         let groups = groups.map_err(|error| ObjectError::of_job("v1/", error))?;
         Ok(match groups.is_empty() {
             true => RouteError::Empty,

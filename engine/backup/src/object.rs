@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 
 use bytes::Bytes;
-use cold::jobs::download::Download;
-use cold::jobs::publish::Publish;
+use cold::internal::Depth;
+use cold::jobs::JobError;
 use cold::key::DataKey;
 use cold::manifest::Manifest;
 use cold::name::{ContentHash, Segment};
-use cold::object::{Decoder, Encoder, object_bytes, read_head};
-use cold::store::{Listed, Outcome, StoreError, Task};
+use cold::object::{Encoder, object_bytes, read_head};
+use cold::store::{Listed, StoreError, Task};
 
 use crate::error::ObjectError;
 use crate::runner::Store;
@@ -22,17 +22,19 @@ const READS_BACK_MAX: usize = 4;
 /// The maximum bytes of an object's content.
 pub const CONTENT_BYTES_MAX: u64 = cold::limits::SEGMENT_BYTES_MAX;
 
-fn unexpected(name: &str) -> ObjectError {
-    let cause = "its answer does not match the request".to_owned();
-    ObjectError::of_task(name, StoreError::Unavailable(cause))
+/// Returns the error for a failed request about the object `name`. An answer that does not match
+/// the request says nothing about the object.
+fn failure(name: &str, error: JobError) -> ObjectError {
+    match error {
+        JobError::Confused => {
+            let cause = "its answer does not match the request".to_owned();
+            ObjectError::of_task(name, StoreError::Unavailable(cause))
+        }
+        error => ObjectError::of_job(name, error),
+    }
 }
 
 impl Store {
-    async fn about(&self, name: &str, task: Task) -> Result<Outcome, ObjectError> {
-        let outcome = self.perform(task).await;
-        outcome.map_err(|error| ObjectError::of_task(name, error))
-    }
-
     /// Stores an object unless it exists, and reads it back. `hash` is the hash of `content`.
     ///
     /// # Errors
@@ -45,10 +47,7 @@ impl Store {
     ) -> Result<(), ObjectError> {
         let key = match self.is_encrypted() {
             false => None,
-            true => match self.about(name, Task::NewKey).await? {
-                Outcome::Key(key, wrapped) => Some((key, wrapped)),
-                _ => return Err(unexpected(name)),
-            },
+            true => Some((self.port.key(Task::NewKey).await).map_err(|it| failure(name, it))?),
         };
         let envelope = Segment {
             group: 0,
@@ -80,15 +79,20 @@ impl Store {
         pieces: &[Bytes],
         content: &[u8],
     ) -> Result<(), ObjectError> {
+        let most = object_bytes(CONTENT_BYTES_MAX, cold::limits::WRAPPED_KEY_BYTES_MAX);
         let mut before = None;
         for _ in 0..READS_BACK_MAX {
             // Comparing bytes is far cheaper than decoding. They differ if another node was faster.
-            let stored = self.read(name).await?;
+            let stored = self.read_range(name, 0..most).await?;
             if consists_of(&stored, pieces) {
                 return Ok(());
             }
-            match self.decode(name, &stored).await {
-                Ok(decoded) if decoded == content => return Ok(()),
+            let decoded = self
+                .port
+                .decode(name, None, stored.clone(), Depth::Keep)
+                .await;
+            match decoded.map_err(|error| failure(name, error)) {
+                Ok(Some(decoded)) if decoded == content => return Ok(()),
                 Ok(_) => return Err(ObjectError::damaged(name, "it has other content")),
                 Err(error) if !error.is_permanent() || before.as_ref() == Some(&stored) => {
                     return Err(error);
@@ -106,10 +110,10 @@ impl Store {
     /// # Errors
     /// Fails if the object is missing or damaged, or if the store or the key provider fails.
     pub async fn get(&self, name: &str) -> Result<Vec<u8>, ObjectError> {
-        match self.decode(name, &self.read(name).await?).await {
-            Err(ObjectError::Damaged { .. }) => self.decode(name, &self.read(name).await?).await,
-            result => result,
-        }
+        let content = self.port.download(name, None, Depth::Keep).await;
+        content
+            .map(Option::unwrap_or_default)
+            .map_err(|error| failure(name, error))
     }
 
     /// Checks an object as far as that is possible without its key.
@@ -117,22 +121,8 @@ impl Store {
     /// # Errors
     /// Fails if the object is missing or damaged, or if the store fails.
     pub async fn check_without_keys(&self, name: &str) -> Result<(), ObjectError> {
-        let check = |object: Bytes| {
-            let mut decoder = Decoder::without_key(read_head(&object)?, &object);
-            decoder.take(&object)?;
-            decoder.finish().map(drop)
-        };
-        match check(self.read(name).await?) {
-            Ok(()) => Ok(()),
-            Err(_) => {
-                check(self.read(name).await?).map_err(|error| ObjectError::damaged(name, error))
-            }
-        }
-    }
-
-    async fn read(&self, name: &str) -> Result<Bytes, ObjectError> {
-        let most = object_bytes(CONTENT_BYTES_MAX, cold::limits::WRAPPED_KEY_BYTES_MAX);
-        self.read_range(name, 0..most).await
+        let checked = self.port.download(name, None, Depth::WithoutKeys).await;
+        checked.map(drop).map_err(|error| failure(name, error))
     }
 
     /// Returns these bytes of an object, or fewer if it ends before them.
@@ -141,14 +131,7 @@ impl Store {
         name: &str,
         range: Range<u64>,
     ) -> Result<Bytes, ObjectError> {
-        let get = Task::Get {
-            name: name.to_owned(),
-            range,
-        };
-        match self.about(name, get).await? {
-            Outcome::Bytes(bytes) => Ok(bytes),
-            _ => Err(unexpected(name)),
-        }
+        (self.port.get(name, range).await).map_err(|error| failure(name, error))
     }
 
     /// Returns the data key of the object that starts with these bytes, if it is encrypted.
@@ -158,21 +141,7 @@ impl Store {
         start: &[u8],
     ) -> Result<Option<DataKey>, ObjectError> {
         let headed = read_head(start).map_err(|error| ObjectError::damaged(name, error))?;
-        let Some(wrapped) = headed.key else {
-            return Ok(None);
-        };
-        match self.about(name, Task::OpenKey(wrapped)).await? {
-            Outcome::Key(key, _) => Ok(Some(key)),
-            _ => Err(unexpected(name)),
-        }
-    }
-
-    async fn decode(&self, name: &str, object: &[u8]) -> Result<Vec<u8>, ObjectError> {
-        let damaged = |error| ObjectError::damaged(name, error);
-        let key = self.key_of(name, object).await?;
-        let mut decoder = Decoder::new(object, key.as_ref(), true).map_err(damaged)?;
-        decoder.take(object).map_err(damaged)?;
-        Ok(decoder.finish().map_err(damaged)?.unwrap_or_default())
+        (self.port.key_of(headed).await).map_err(|error| failure(name, error))
     }
 
     /// Returns the first objects with this prefix whose names sort after `after`, and whether more
@@ -185,14 +154,7 @@ impl Store {
         prefix: &str,
         after: &str,
     ) -> Result<(Vec<Listed>, bool), ObjectError> {
-        let list = Task::List {
-            prefix: prefix.to_owned(),
-            after: after.to_owned(),
-        };
-        match self.about(prefix, list).await? {
-            Outcome::Listed(objects, has_more) => Ok((objects, has_more)),
-            _ => Err(unexpected(prefix)),
-        }
+        (self.port.list(prefix, after).await).map_err(|error| failure(prefix, error))
     }
 
     /// Returns all objects with this prefix.
@@ -209,16 +171,7 @@ impl Store {
         prefix: &str,
         after: &str,
     ) -> Result<Vec<Listed>, ObjectError> {
-        let mut all: Vec<Listed> = Vec::new();
-        loop {
-            let after = all.last().map_or(after, |last| &last.name);
-            let (objects, has_more) = self.list(prefix, after).await?;
-            let is_last = !has_more || objects.is_empty();
-            all.extend(objects);
-            if is_last {
-                return Ok(all);
-            }
-        }
+        (self.port.list_all(prefix, after).await).map_err(|error| failure(prefix, error))
     }
 
     /// Returns those of the `names` with this prefix that the store does not have. It lists only
@@ -252,17 +205,13 @@ impl Store {
 
     /// Returns whether an object exists.
     pub(crate) async fn has(&self, name: &str) -> Result<bool, ObjectError> {
-        match self
-            .about(
-                name,
-                Task::Head {
-                    name: name.to_owned(),
-                },
-            )
-            .await
-        {
-            Err(ObjectError::Missing(_)) => Ok(false),
-            found => found.map(|_| true),
+        let head = Task::Head {
+            name: name.to_owned(),
+        };
+        match self.perform(head).await {
+            Ok(_) => Ok(true),
+            Err(StoreError::NotFound) => Ok(false),
+            Err(error) => Err(ObjectError::of_task(name, error)),
         }
     }
 
@@ -292,7 +241,7 @@ impl Store {
         indexes: RangeInclusive<u64>,
     ) -> Result<Manifest, ObjectError> {
         let name = cold::name::edits_of(known.group);
-        let manifest = self.run(Publish::reading(known, indexes)).await;
+        let manifest = self.port.manifest(known, indexes).await;
         manifest.map_err(|error| ObjectError::of_job(&name, error))
     }
 
@@ -301,9 +250,10 @@ impl Store {
     /// # Errors
     /// Fails if the object is missing or damaged, or if the store or the key provider fails.
     pub async fn segment(&self, segment: Segment) -> Result<Vec<u8>, ObjectError> {
-        let file = self.run(Download::new(segment, true)).await;
-        let file = file.map_err(|error| ObjectError::of_job(&segment.object(), error))?;
-        Ok(file.unwrap_or_default())
+        let name = segment.object();
+        let file = self.port.download(&name, Some(segment), Depth::Keep).await;
+        file.map(Option::unwrap_or_default)
+            .map_err(|error| ObjectError::of_job(&name, error))
     }
 }
 

@@ -6,7 +6,6 @@
 //! Two clusters can have the same number. The store's [`crate::identity`] tells them apart, unless
 //! one is a copy of the other's folders. So each group's leader also compares its log with the stored one.
 
-use cold::jobs::groups::Groups;
 use cold::manifest::Manifest;
 use cold::name::Segment;
 use cold::store::{StoreError, Task};
@@ -142,7 +141,7 @@ pub(crate) async fn read_line<T>(
 
 /// Returns the cluster that wrote the store's segments, or `None` if there are none.
 pub(crate) async fn owner_of_segments(store: &Store) -> Result<Option<u128>, ObjectError> {
-    let groups = store.run(Groups::new()).await;
+    let groups = store.port.groups().await;
     let mut unreadable = None;
     for group in groups.map_err(|error| ObjectError::of_job("v1/", error))? {
         let manifest = store.manifest(Manifest::empty(group), u64::MAX..=u64::MAX);

@@ -1,20 +1,21 @@
-//! The executor of this crate's `async` procedures, which has no thread, clock or waker.
+//! The runner, which connects this crate's `async` procedures to an object store and to the time.
 //!
 //! A procedure puts its requests into a [`Port`] and waits for the answers. Its owner polls it
 //! again whenever an answer has arrived or [`Runner::wake_at`] has passed. Every poll must reach all
 //! futures that wait, as `futures_lite::future::zip` and [`InOrder`] do.
 
-use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
+use std::cell::Cell;
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Poll, Waker};
+use std::task::Poll;
 
+use cold::internal::StorePort;
 use cold::jobs::{Job, JobError, Step};
-use cold::retry::{self, ATTEMPTS_MAX};
+use cold::retry::ATTEMPTS_MAX;
 use cold::store::{Ended, ObjectStore, Outcome, StoreError, Task};
-use xxhash_rust::xxh3::xxh3_64;
+use foundation::executor;
 
 use crate::clock::Reading;
 
@@ -25,106 +26,79 @@ const STEP_BYTES: usize = 8 << 20;
 pub type Procedure<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// A queue of requests of type `Q`, each of which gets one answer of type `A`. Clones share it.
-pub struct Port<Q, A>(Rc<RefCell<Queues<Q, A>>>);
-
-struct Queues<Q, A> {
-    last_token: u64,
-    requests: VecDeque<(u64, Q)>,
-    /// One entry for each request that somebody still waits for.
-    answers: BTreeMap<u64, Option<A>>,
-}
+pub struct Port<Q, A>(executor::Port<Q, A>);
 
 impl<Q, A> Clone for Port<Q, A> {
     fn clone(&self) -> Self {
-        Self(Rc::clone(&self.0))
+        Self(self.0.clone())
     }
 }
 
 impl<Q, A> Default for Port<Q, A> {
     fn default() -> Self {
-        Self(Rc::new(RefCell::new(Queues {
-            last_token: 0,
-            requests: VecDeque::new(),
-            answers: BTreeMap::new(),
-        })))
-    }
-}
-
-/// Forgets a request when its future is dropped.
-struct Waiting<'a, Q, A>(&'a Port<Q, A>, u64);
-
-impl<Q, A> Drop for Waiting<'_, Q, A> {
-    fn drop(&mut self) {
-        self.0.0.borrow_mut().answers.remove(&self.1);
+        Self(executor::Port::default())
     }
 }
 
 impl<Q, A> Port<Q, A> {
     /// Queues a request and waits for its answer.
     pub async fn ask(&self, request: Q) -> A {
-        let waiting = {
-            let mut queues = self.0.borrow_mut();
-            queues.last_token += 1;
-            let token = queues.last_token;
-            queues.requests.push_back((token, request));
-            queues.answers.insert(token, None);
-            Waiting(self, token)
-        };
-        poll_fn(|_| {
-            let answers = &mut self.0.borrow_mut().answers;
-            let answer = answers.get_mut(&waiting.1).and_then(Option::take);
-            answer.map_or(Poll::Pending, Poll::Ready)
-        })
-        .await
+        self.0.send(request).await
     }
 
     /// Removes and returns the oldest request that somebody still waits for, with its token.
     #[must_use]
     pub fn next_request(&self) -> Option<(u64, Q)> {
-        let Queues {
-            requests, answers, ..
-        } = &mut *self.0.borrow_mut();
-        std::iter::from_fn(|| requests.pop_front()).find(|(token, _)| answers.contains_key(token))
+        self.0.next_request()
     }
 
     /// Delivers the answer to the request with this token.
     pub fn answer(&self, token: u64, answer: A) {
-        if let Some(place) = self.0.borrow_mut().answers.get_mut(&token) {
-            *place = Some(answer);
-        }
+        self.0.answer(token, answer);
     }
-}
-
-/// The time of the current poll, and the earliest time at which a procedure wants the next.
-#[derive(Default)]
-struct Times {
-    now: Cell<u64>,
-    wall: Cell<u64>,
-    wake_at: Cell<Option<u64>>,
 }
 
 /// A procedure's access to the object store and to the time. Clones share one [`Runner`].
 #[derive(Clone)]
 pub struct Store {
-    tasks: Port<Task, Result<Outcome, StoreError>>,
-    times: Rc<Times>,
+    pub(crate) port: StorePort,
+    wall: Rc<Cell<u64>>,
     /// The last reading of the store's clock.
     pub(crate) reading: Rc<Cell<Option<Reading>>>,
     is_encrypted: bool,
-    attempts: u32,
 }
 
 impl Store {
+    pub(crate) fn new(port: StorePort, is_encrypted: bool) -> Self {
+        Self {
+            port,
+            wall: Rc::default(),
+            reading: Rc::default(),
+            is_encrypted,
+        }
+    }
+
+    /// Sets the monotonic and the Unix time, and then runs a procedure until it waits or ends.
+    pub(crate) fn poll<F: Future + ?Sized>(
+        &self,
+        procedure: Pin<&mut F>,
+        now: u64,
+        wall: u64,
+    ) -> Poll<F::Output> {
+        self.wall.set(wall);
+        self.port.poll(procedure, now, usize::MAX)
+    }
+
     /// Returns the monotonic time of the current poll in nanoseconds.
     #[must_use]
     pub fn now(&self) -> u64 {
-        self.times.now.get()
+        self.port.clock().now()
     }
 
     /// Returns the time of the current poll in nanoseconds since the Unix epoch.
     #[must_use]
     pub fn wall(&self) -> u64 {
-        self.times.wall.get()
+        self.wall.get()
     }
 
     /// Returns true if new objects are encrypted.
@@ -137,23 +111,14 @@ impl Store {
     #[must_use]
     pub fn with_attempts(&self, attempts: u32) -> Self {
         Self {
-            attempts,
+            port: self.port.with_attempts(attempts),
             ..self.clone()
         }
     }
 
     /// Waits for this many nanoseconds. With 0, it only lets the owner and other procedures run.
     pub async fn pause(&self, nanoseconds: u64) {
-        let (until, mut has_waited) = (self.now().saturating_add(nanoseconds), false);
-        poll_fn(|_| {
-            if std::mem::replace(&mut has_waited, true) && self.now() >= until {
-                return Poll::Ready(());
-            }
-            let earliest = self.times.wake_at.get().map_or(until, |at| at.min(until));
-            self.times.wake_at.set(Some(earliest));
-            Poll::Pending
-        })
-        .await;
+        self.port.clock().sleep(nanoseconds).await;
     }
 
     /// Performs one request, and repeats it with backoff while it fails temporarily.
@@ -161,15 +126,7 @@ impl Store {
     /// # Errors
     /// Returns the last error of the store.
     pub async fn perform(&self, task: Task) -> Result<Outcome, StoreError> {
-        let mut failures = 0;
-        loop {
-            match self.tasks.ask(task.clone()).await {
-                Err(error) if error.is_passing() && failures + 1 < self.attempts => failures += 1,
-                result => return result,
-            }
-            let jitter = xxh3_64(&self.now().to_le_bytes());
-            self.pause(retry::wait(failures, jitter)).await;
-        }
+        self.port.perform(task).await
     }
 
     /// Runs a job of the cold tier to its end.
@@ -192,26 +149,14 @@ impl Store {
 pub struct Runner<S> {
     objects: S,
     store: Store,
-    /// A request that the object store was too busy to accept.
-    refused: Option<(u64, Task)>,
 }
 
 impl<S: ObjectStore> Runner<S> {
     /// Creates the runner of this store. New objects are encrypted if `is_encrypted` is true.
     #[must_use]
     pub fn new(objects: S, is_encrypted: bool) -> Self {
-        let store = Store {
-            tasks: Port::default(),
-            times: Rc::default(),
-            reading: Rc::default(),
-            is_encrypted,
-            attempts: ATTEMPTS_MAX,
-        };
-        Self {
-            objects,
-            store,
-            refused: None,
-        }
+        let store = Store::new(StorePort::new(ATTEMPTS_MAX), is_encrypted);
+        Self { objects, store }
     }
 
     /// Returns the handle that procedures take.
@@ -233,28 +178,20 @@ impl<S: ObjectStore> Runner<S> {
         now: u64,
         wall: u64,
     ) -> Poll<F::Output> {
-        let (Store { tasks, times, .. }, mut ended) = (&self.store, Vec::new());
+        let (port, mut ended) = (&self.store.port, Vec::new());
         self.objects.poll(&mut ended);
         for Ended { token, result } in ended {
-            tasks.answer(token, result);
+            port.answer(token, result);
         }
-        times.now.set(now);
-        times.wall.set(wall);
-        times.wake_at.set(None);
-        let progress = procedure.poll(&mut Context::from_waker(Waker::noop()));
-        while let Some((token, task)) = self.refused.take().or_else(|| tasks.next_request()) {
-            if self.objects.submit(token, task.clone()).is_err() {
-                self.refused = Some((token, task));
-                break;
-            }
-        }
+        let progress = self.store.poll(procedure, now, wall);
+        port.submit(|token, task| self.objects.submit(token, task));
         progress
     }
 
     /// Returns the monotonic time at which a pause of the last poll ends.
     #[must_use]
     pub fn wake_at(&self) -> Option<u64> {
-        self.store.times.wake_at.get()
+        self.store.port.clock().wake_at()
     }
 
     /// Polls a procedure until it ends. Before each poll it calls `wait` with [`Self::wake_at`].

@@ -12,15 +12,15 @@
 mod identifying;
 mod old_history;
 mod procedures;
-mod sides;
 mod survey;
 
-use std::cell::RefMut;
+use std::cell::{RefCell, RefMut};
 use std::collections::{BTreeMap, VecDeque};
 
 use cold::chores::Plan;
 use cold::jobs::JobError;
 use cold::jobs::upload::Resume;
+use cold::kinds::Enforced;
 use cold::lookup::{self, Question};
 use cold::manifest::{ManifestError, PageSizes};
 use cold::name::Segment;
@@ -34,11 +34,10 @@ use shard::history::orders::{Event, Standing};
 
 use self::old_history::{OLD_READ_ATTEMPTS, OLD_READS_AT_ONCE, OLD_UPLOADS_AT_ONCE, PreviousStore};
 use self::procedures::Queue;
-use self::sides::Side;
 use crate::guard::Guard;
 use crate::identity::Expectation;
 use crate::old_history::PartReader;
-use crate::runner::Runner;
+use crate::runner::Store;
 use crate::state::File;
 use crate::uploads::Files;
 
@@ -119,8 +118,10 @@ struct Group {
 
 /// One node's work with its object store. It never blocks, and reads no clock.
 pub struct Uploader<S> {
-    scheduler: Scheduler<Side<Guard<S>>>,
-    runner: Runner<Side<Guard<S>>>,
+    /// It is in a cell only because [`Self::objects`] returns a `RefMut`.
+    scheduler: RefCell<Scheduler<Enforced<Guard<S>>>>,
+    /// The procedures' handle of the scheduler's store.
+    store: Store,
     files: Files,
     policy: Policy,
     page_sizes: PageSizes,
@@ -169,19 +170,23 @@ impl<S: ObjectStore> Uploader<S> {
     pub fn new(objects: S, settings: Settings) -> Self {
         let expectation = settings.expectation.unwrap_or_default();
         let guard = Guard::new(objects, settings.is_encrypted, expectation.clone());
-        let [for_segments, for_procedures] = Side::pair(guard, settings.is_encrypted);
-        let tier = Tier::new(for_segments, settings.is_encrypted, settings.transfer_bytes);
-        let runner = Runner::new(for_procedures, settings.is_encrypted);
+        let objects = Enforced::new(guard, settings.is_encrypted);
+        let mut tier = Tier::new(objects, settings.is_encrypted, settings.transfer_bytes);
+        let store = Store::new(tier.shared_port().clone(), settings.is_encrypted);
         let offloads = Offloads::new(tier, settings.policy).with_resumes(settings.resumes);
         Self {
             chores_every: settings.plan.every,
             grace: settings.plan.grace,
-            scheduler: Scheduler::new(offloads, settings.cache_bytes, settings.plan),
+            scheduler: RefCell::new(Scheduler::new(
+                offloads,
+                settings.cache_bytes,
+                settings.plan,
+            )),
             old_reads: Queue::new(OLD_READS_AT_ONCE),
             old_uploads: Queue::new(OLD_UPLOADS_AT_ONCE),
-            old_reader: PartReader::new(runner.store().with_attempts(OLD_READ_ATTEMPTS)),
+            old_reader: PartReader::new(store.with_attempts(OLD_READ_ATTEMPTS)),
             previous: None,
-            runner,
+            store,
             files: Files::default(),
             policy: settings.policy,
             page_sizes: settings.page_sizes,
@@ -243,8 +248,8 @@ impl<S: ObjectStore> Uploader<S> {
 
     /// Lets the manifest of this group have pages.
     pub fn allow_pages(&mut self, group: u64) {
-        let tier = self.scheduler.offloads().tier();
-        tier.allow_pages(group, self.page_sizes);
+        let sizes = self.page_sizes;
+        self.tier().allow_pages(group, sizes);
     }
 
     /// Starts to look for the stored segment that holds an entry. The result repeats `token`.
@@ -265,25 +270,26 @@ impl<S: ObjectStore> Uploader<S> {
         self.guard().set_time(now, wall);
         self.identify(now);
         while let Some(upload) = self.uploads.pop_front() {
-            if let Err(upload) = self.scheduler.offer(upload) {
+            if let Err(upload) = self.scheduler().offer(upload) {
                 self.uploads.push_front(upload);
                 break;
             }
         }
-        while (self.questions.front()).is_some_and(|question| self.scheduler.ask(*question).is_ok())
+        while let Some(&question) = self.questions.front()
+            && self.scheduler().ask(question).is_ok()
         {
             self.questions.pop_front();
         }
-        let of_store = self.runner.store().second_at(now, wall);
-        self.scheduler.turn(now, of_store, budget, dice);
-        if let Some(error) = self.scheduler.offloads().tier().next_trouble() {
+        let of_store = self.store.second_at(now, wall);
+        self.scheduler().turn(now, of_store, budget, dice);
+        if let Some(error) = self.tier().next_trouble() {
             self.last_error.clone_from(&error);
             self.trouble = Some(error);
         }
-        while let Some((group, result)) = self.scheduler.next_ended() {
+        while let Some((group, result)) = self.scheduler().next_ended() {
             self.uploaded(group, &result);
         }
-        while let Some((token, answer)) = self.scheduler.next_answered() {
+        while let Some((token, answer)) = self.scheduler().next_answered() {
             self.found(token, answer);
         }
         self.run_procedures(now, wall);
@@ -345,8 +351,7 @@ impl<S: ObjectStore> Uploader<S> {
     pub fn wake_at(&mut self, now: u64) -> Option<u64> {
         let has_answers = self.guard().has_answers();
         let is_checking = self.guard().is_checking();
-        let tier = self.scheduler.offloads().tier();
-        if self.is_ready || has_answers || tier.is_ready() || tier.store().has_answers() {
+        if self.is_ready || has_answers || self.tier().is_ready() {
             return Some(now);
         }
         let queues = [
@@ -357,7 +362,7 @@ impl<S: ObjectStore> Uploader<S> {
             &self.old_uploads,
         ];
         let is_idle = !is_checking
-            && self.scheduler.is_idle()
+            && self.scheduler.borrow().is_idle()
             && queues.into_iter().all(Queue::is_empty)
             && self.previous.as_ref().is_none_or(PreviousStore::is_idle)
             && self.uploads.is_empty()
@@ -372,7 +377,7 @@ impl<S: ObjectStore> Uploader<S> {
 
     /// Returns the reason why some group's data does not reach the store at present.
     pub fn refusal(&mut self) -> Option<&str> {
-        let is_stuck = self.scheduler.offloads().tier().is_stuck();
+        let is_stuck = self.tier().is_stuck();
         let refusal = self.refusals.values().next().map(|(_, cause)| cause);
         refusal
             .or(is_stuck.then_some(&self.last_error))
@@ -381,27 +386,37 @@ impl<S: ObjectStore> Uploader<S> {
 
     /// Returns the unfinished multipart uploads if they changed since the last call.
     pub fn changed_resumes(&mut self) -> Option<&BTreeMap<Segment, Resume>> {
-        self.scheduler.offloads().changed_resumes()
+        self.scheduler().offloads().changed_resumes()
     }
 
     /// Returns the object store.
     pub fn objects(&mut self) -> RefMut<'_, S> {
-        RefMut::map(self.guard(), Guard::objects)
+        RefMut::map(self.scheduler.borrow_mut(), |scheduler| {
+            scheduler.offloads().tier().store().objects().objects()
+        })
     }
 
-    fn guard(&mut self) -> RefMut<'_, Guard<S>> {
-        self.runner.objects().objects()
+    fn scheduler(&mut self) -> &mut Scheduler<Enforced<Guard<S>>> {
+        self.scheduler.get_mut()
+    }
+
+    fn tier(&mut self) -> &mut Tier<Enforced<Guard<S>>> {
+        self.scheduler().offloads().tier()
+    }
+
+    fn guard(&mut self) -> &mut Guard<S> {
+        self.tier().store().objects()
     }
 
     /// Returns the counters since the uploader was created.
     pub fn counts(&mut self) -> StoreCounts {
-        let (counts, procedures) = (self.scheduler.counts(), self.runner.objects());
+        let (counts, procedures) = (self.scheduler().counts(), &self.store.port);
         let (tier, chores) = (&counts.tier, &counts.chores);
         StoreCounts {
-            requests: tier.tasks + procedures.tasks,
+            requests: tier.tasks + procedures.submitted(),
             repeated: tier.repeated,
             failed: tier.failed + self.failed,
-            uploaded_bytes: tier.uploaded_bytes + procedures.created_bytes,
+            uploaded_bytes: tier.uploaded_bytes + procedures.created_bytes(),
             downloaded_bytes: tier.downloaded_bytes + self.old_bytes,
             cache_hits: counts.reader.hits,
             cache_misses: counts.reader.misses,

@@ -21,7 +21,7 @@ use cold::manifest::{Manifest, Retention, Stored};
 use cold::name;
 use cold::offload::GRACE;
 use cold::store::remote::Remote;
-use cold::store::{Listed, ObjectStore, Outcome, StoreError, Task};
+use cold::store::{Listed, Outcome, StoreError, Task};
 use cold::tier::{Finished, JobId, Tier, TierBusy};
 use engine::clock::SystemClock;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -270,22 +270,7 @@ impl Session {
 
     /// Runs one task on the store, and retries it up to four times after transient failures.
     pub(super) fn perform(&mut self, task: &Task) -> Result<Outcome, StoreError> {
-        let (mut ended, mut failures) = (Vec::new(), 0);
-        loop {
-            let submitted = self.tier.store().submit(0, task.clone());
-            submitted.map_err(|busy| StoreError::Unavailable(busy.to_string()))?;
-            while ended.is_empty() && self.woken.recv().is_ok() {
-                self.tier.store().poll(&mut ended);
-            }
-            match ended.pop().ok_or(StoreError::Unsupported)?.result {
-                Err(error) if error.is_passing() && failures < 4 => failures += 1,
-                result => return result,
-            }
-            // No task is running that could send a wake-up, so this waits for the whole backoff.
-            let _ = self
-                .woken
-                .recv_timeout(Duration::from_nanos(cold::retry::wait(failures, 0)));
-        }
+        self.run(async |store| store.with_attempts(5).perform(task.clone()).await)
     }
 
     fn finish(&mut self, job: Result<JobId, TierBusy>) -> Result<Finished, JobError> {

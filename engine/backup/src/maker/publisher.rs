@@ -8,6 +8,7 @@ use std::task::Poll;
 
 use cold::offload::Policy;
 use cold::store::{StoreError, Task};
+use foundation::executor::until;
 
 use super::holdings::Holdings;
 use super::{Draft, Obstacle, SECOND, Shared};
@@ -32,11 +33,7 @@ pub(super) async fn run(shared: &Shared<'_>, mut leaps: LeapWatch) -> Infallible
     // True from the time when the newest moment has vanished until there is another.
     let mut has_gone_back = false;
     loop {
-        poll_fn(|_| match shared.drafts.borrow().is_empty() {
-            true => Poll::Pending,
-            false => Poll::Ready(()),
-        })
-        .await;
+        until(|| (!shared.drafts.borrow().is_empty()).then_some(())).await;
         let since = store.now();
         // Without this, an emptied store would pass for a backup until the next survey. The leaders
         // are still uploading, so the request delays no moment.

@@ -1,8 +1,6 @@
 //! The uploader's part in old history: it stores a leader's files, and reads parts for any replica.
 
-use std::future::poll_fn;
 use std::pin::pin;
-use std::task::Poll;
 
 use cold::store::ObjectStore;
 use raft::old_history::FileError;
@@ -36,7 +34,7 @@ impl<S> PreviousStore<S> {
 impl<S: ObjectStore> Uploader<S> {
     /// Lets replicas read the old history that their own store lacks from this one.
     pub fn read_also(&mut self, previous: S) {
-        let runner = Runner::new(previous, self.runner.store().is_encrypted());
+        let runner = Runner::new(previous, self.store.is_encrypted());
         self.previous = Some(PreviousStore {
             reader: PartReader::new(runner.store().with_attempts(OLD_READ_ATTEMPTS)),
             reads: Queue::new(OLD_READS_AT_ONCE),
@@ -62,7 +60,7 @@ impl<S: ObjectStore> Uploader<S> {
                 });
             }
             Order::ListOld { token, file } => {
-                let store = self.runner.store().with_attempts(OLD_READ_ATTEMPTS);
+                let store = self.store.with_attempts(OLD_READ_ATTEMPTS);
                 self.old_reads.push(group, async move {
                     Done::OldRead(token, old_history::list_chapters(&store, group, file).await)
                 });
@@ -72,7 +70,7 @@ impl<S: ObjectStore> Uploader<S> {
                 file,
                 pieces,
             } => {
-                let (store, policy) = (self.runner.store(), self.policy);
+                let (store, policy) = (self.store.clone(), self.policy);
                 self.old_uploads.push(group, async move {
                     let content = { pieces }.concat();
                     Done::OldUpload(
@@ -88,10 +86,7 @@ impl<S: ObjectStore> Uploader<S> {
     pub(super) fn read_previous(&mut self, now: u64, wall: u64) {
         let mut done = Vec::new();
         if let Some(PreviousStore { runner, reads, .. }) = &mut self.previous {
-            let all = poll_fn(|context| {
-                reads.poll(context, &mut done);
-                Poll::Ready(())
-            });
+            let all = async { reads.poll(&mut done) };
             // The future above is always ready, and its results are in `done`.
             let _ = runner.poll(pin!(all), now, wall);
         }
@@ -118,7 +113,7 @@ impl<S: ObjectStore> Uploader<S> {
             }
         }
         // A file whose key was destroyed is lost, but a node without any keys cannot tell.
-        let has_keys = self.runner.store().is_encrypted();
+        let has_keys = self.store.is_encrypted();
         let answer = match result {
             Err(error) if has_keys && error.is_of_keys() => Err(FileError::Missing),
             result => old_history::answer(result),

@@ -1,12 +1,12 @@
 //! The uploader's procedures, which survey a group, store its state and apply its retention.
 
 use std::collections::VecDeque;
-use std::future::poll_fn;
 use std::pin::pin;
-use std::task::{Context, Poll};
+use std::task::Poll;
 
 use cold::manifest::Manifest;
 use cold::store::ObjectStore;
+use foundation::executor;
 use shard::history::orders::{Event, Order, StoredLog};
 
 use super::survey::{explain, survey};
@@ -61,12 +61,12 @@ impl Queue {
         self.procedures.retain(|(of, _)| *of != group);
     }
 
-    pub(super) fn poll(&mut self, context: &mut Context<'_>, done: &mut Vec<(u64, Done)>) {
+    pub(super) fn poll(&mut self, done: &mut Vec<(u64, Done)>) {
         let mut nth = 0;
         while nth < self.at_once
             && let Some((group, procedure)) = self.procedures.get_mut(nth)
         {
-            if let Poll::Ready(result) = procedure.as_mut().poll(context) {
+            if let Poll::Ready(result) = executor::poll(procedure.as_mut()) {
                 done.push((*group, result));
                 self.procedures.remove(nth);
             } else {
@@ -91,7 +91,7 @@ impl<S: ObjectStore> Uploader<S> {
                 self.identifications.push((group, origin, is_surveyed));
             }
             Order::Accept(last) => {
-                self.scheduler.offloads().trust_upto(group, last);
+                self.scheduler().offloads().trust_upto(group, last);
                 self.refusals.remove(&(group, Work::Survey));
             }
             Order::Refuse(mismatch) => self.fail(group, Work::Survey, explain(group, mismatch)),
@@ -108,8 +108,8 @@ impl<S: ObjectStore> Uploader<S> {
     }
 
     fn begin_survey(&mut self, group: u64, cluster: u64, term: u64) {
-        let store = self.runner.store().with_attempts(SURVEY_ATTEMPTS);
-        let known = self.scheduler.offloads().known(group).cloned();
+        let store = self.store.with_attempts(SURVEY_ATTEMPTS);
+        let known = self.scheduler().offloads().known(group).cloned();
         let known = known.unwrap_or_else(|| Manifest::empty(group));
         let expectation = self.expectation.clone();
         expectation.set_cluster(cluster);
@@ -126,7 +126,7 @@ impl<S: ObjectStore> Uploader<S> {
     }
 
     fn begin_state(&mut self, mut upload: StateUpload) {
-        let (store, files, policy) = (self.runner.store(), self.files.clone(), self.policy);
+        let (store, files, policy) = (self.store.clone(), self.files.clone(), self.policy);
         let group = upload.manifest.group;
         let kept = self.groups.entry(group).or_default();
         upload.stored_chapters = std::mem::take(&mut kept.stored_chapters);
@@ -141,7 +141,7 @@ impl<S: ObjectStore> Uploader<S> {
     fn keep_for_backup(&mut self, group: u64) {
         let kept = self.groups.entry(group).or_default();
         if !std::mem::replace(&mut kept.has_backup, true) {
-            self.scheduler.limit_expiry(group, Some(0));
+            self.scheduler().limit_expiry(group, Some(0));
         }
     }
 
@@ -156,7 +156,7 @@ impl<S: ObjectStore> Uploader<S> {
             return;
         }
         (kept.chores_at, self.is_ready) = (u64::MAX, true);
-        let (store, policy, has_marks) = (self.runner.store(), self.policy, kept.has_backup);
+        let (store, policy, has_marks) = (self.store.clone(), self.policy, kept.has_backup);
         let grace = self.grace;
         let result = async move {
             store.read_clock().await?;
@@ -177,19 +177,17 @@ impl<S: ObjectStore> Uploader<S> {
     /// Polls the procedures, and handles the results of those that end.
     pub(super) fn run_procedures(&mut self, now: u64, wall: u64) {
         let mut done = Vec::new();
-        let mut queues = [
+        let queues = [
             &mut self.old_reads,
             &mut self.surveys,
             &mut self.old_uploads,
             &mut self.states,
             &mut self.retentions,
         ];
-        let all = poll_fn(|context| {
-            (queues.iter_mut()).for_each(|queue| queue.poll(context, &mut done));
-            Poll::Ready(())
-        });
+        let all = async { queues.into_iter().for_each(|queue| queue.poll(&mut done)) };
         // The future above is always ready, and its results are in `done`.
-        let _ = self.runner.poll(pin!(all), now, wall);
+        let _ = self.store.poll(pin!(all), now, wall);
+        self.tier().submit_shared();
         while let Some((token, (name, offset, bytes))) = self.files.next_request() {
             let read = Event::Read {
                 token,
@@ -218,7 +216,7 @@ impl<S: ObjectStore> Uploader<S> {
     ) {
         let log = match result {
             Ok((log, manifest)) => {
-                self.scheduler.offloads().remember(manifest);
+                self.scheduler().offloads().remember(manifest);
                 Some(log)
             }
             Err(error) => {
@@ -252,7 +250,7 @@ impl<S: ObjectStore> Uploader<S> {
         kept.has_backup |= matches!(result, Ok(Some(_)));
         // Without a backup, only the store's clock tells the age of a segment.
         let period = period_of(self.policy).unwrap_or(0) / 1_000_000_000;
-        let is_in_doubt = self.runner.store().has_jumped_within(period);
+        let is_in_doubt = self.store.has_jumped_within(period);
         let upto = match result {
             Ok(upto) => upto.or((kept.has_backup || is_in_doubt).then_some(0)),
             Err(error) => {
@@ -261,7 +259,7 @@ impl<S: ObjectStore> Uploader<S> {
                 Some(0)
             }
         };
-        self.scheduler.limit_expiry(group, upto);
-        self.scheduler.tend(group, self.second);
+        self.scheduler().limit_expiry(group, upto);
+        self.scheduler.get_mut().tend(group, self.second);
     }
 }
