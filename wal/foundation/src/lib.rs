@@ -5,6 +5,7 @@
 
 #![doc(hidden)]
 
+pub mod executor;
 mod mutant_switch;
 pub mod split_mix;
 pub mod token_bucket;
