@@ -280,7 +280,7 @@ fn polling_ns(cores: u16, awake_us: u64, notices: &Notices) -> u64 {
     u64::from(may_poll) * awake_us * 1_000
 }
 
-/// Starts the thread that resolves the host names of the other nodes.
+/// Begins to follow the host names of the other nodes.
 fn look_up(addresses: &Addresses, node: NodeId, notices: Notices) -> Result<Lookup, EngineError> {
     let names = addresses
         .places()

@@ -7,12 +7,11 @@
 //!   nodes' names.
 //! - Processes of other users are refused, because they would act with this proxy's certificate.
 
-mod names;
-
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use engine::addresses::host_name::HostName;
 use engine::addresses::place::Place;
 use engine::local_users::{LocalUsers, UserCheck};
 use engine::tls::Tls;
@@ -21,8 +20,6 @@ use mio::{Events, Interest, Poll, Token, Waker};
 use net::tls::credentials::Protocol;
 use net::tls::fault::Fault;
 use net::tls::stream::Wire;
-
-use self::names::Name;
 
 /// The maximum number of client connections. Further ones are closed at once.
 const PAIRS_MAX: usize = 256;
@@ -118,8 +115,7 @@ impl Pair {
 
 #[derive(Debug)]
 struct Node {
-    place: Place,
-    name: Name,
+    name: HostName,
     listener: TcpListener,
     /// The clients that wait for the first answer of the name server.
     waiting: Vec<TcpStream>,
@@ -130,7 +126,7 @@ struct Node {
 impl Node {
     fn say(&mut self, what: String) {
         if self.said.as_ref() != Some(&what) {
-            log::warn!("{}: {what}", self.place);
+            log::warn!("{}: {what}", self.name.place());
             self.said = Some(what);
         }
     }
@@ -168,9 +164,10 @@ impl Relay {
             poll.registry()
                 .register(&mut listener, Token(at), Interest::READABLE)?;
             addresses.push(listener.local_addr()?);
+            let waker = Arc::clone(&waker);
             nodes.push(Node {
-                place: place.clone(),
-                name: Name::follow(place, &waker)?,
+                // Waking fails only if the kernel's counter is full, and then the poll ends anyway.
+                name: HostName::followed(place.clone(), move || _ = waker.wake())?,
                 listener,
                 waiting: Vec::new(),
                 said: None,
@@ -265,7 +262,7 @@ impl Relay {
         match node.name.address() {
             Some(address) => {
                 if let Err(error) = self.dial(at, address, client) {
-                    self.nodes[at].name.failed(address);
+                    self.nodes[at].name.skip(address);
                     self.nodes[at].say(error.to_string());
                 }
             }
@@ -322,7 +319,7 @@ impl Relay {
             },
         }
         if pair.wire.is_greeting() {
-            node.name.failed(pair.address);
+            node.name.skip(pair.address);
         }
         self.pairs[slot] = None;
     }

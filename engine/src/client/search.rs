@@ -4,8 +4,8 @@
 //! node listens there. An address is therefore used for a node only after that node has answered at
 //! it, even if several nodes have exchanged their addresses.
 //!
-//! - Each place is asked by a thread of its own, so a slow name server or a dead machine delays
-//!   neither the client nor the other places. A place has at most one such thread.
+//! - Each node is queried on the thread that has looked its name up, so a slow name server or a dead
+//!   machine delays neither the client nor the other queries. A name has at most one such thread.
 //! - An address that the caller has given wins over one that the cluster reports, because the caller
 //!   may be in a different network.
 
@@ -13,7 +13,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Mutex, PoisonError};
-use std::thread;
 use std::time::Duration;
 
 use net::client::{ClientError, ClientOptions};
@@ -23,6 +22,7 @@ use crate::client::connect;
 use crate::client::discovery::ClusterAnswer;
 use crate::config::NodeAddress;
 use crate::config::clock::SystemClock;
+use crate::network::addresses::name_resolver::{self, Answer};
 use crate::network::addresses::place::Place;
 use crate::network::tls::Tls;
 
@@ -175,13 +175,13 @@ impl Search {
         self.waiting.push(place.clone());
         let (cluster, tls, timeout) = (self.cluster, self.tls.clone(), self.timeout);
         let (sender, asked) = (self.sender.clone(), place.clone());
-        let ask = move || {
-            let outcome = ask_place(cluster, &asked, tls.as_ref(), timeout);
+        let subscriber = move |addresses: Answer| {
+            let outcome = ask_place(cluster, addresses, tls.as_ref(), timeout);
             // The client may have been closed meanwhile.
-            let _ = sender.send((asked, outcome));
+            let _ = sender.send((asked.clone(), outcome));
+            None
         };
-        let thread = thread::Builder::new().name("quorate-finding".to_owned());
-        if let Err(error) = thread.spawn(ask) {
+        if let Err(error) = name_resolver::subscribe(place.clone(), subscriber) {
             // The receiver is a part of `self`, so sending cannot fail.
             let _ = self.sender.send((place, Err(error.into())));
         }
@@ -192,7 +192,7 @@ impl Search {
 /// in preference to a failed connection, because it is more informative.
 fn ask_place(
     cluster: u64,
-    place: &Place,
+    addresses: Answer,
     tls: Option<&Tls>,
     timeout: Duration,
 ) -> Result<(NodeAddress, ClusterAnswer), ClientError> {
@@ -209,7 +209,7 @@ fn ask_place(
         Ok((NodeAddress { id, address }, answer))
     };
     let mut failure = None;
-    for address in place.resolve()? {
+    for address in addresses? {
         match ask(address) {
             Ok(found) => return Ok(found),
             Err(refusal @ ClientError::Session(_)) => failure = Some(refusal),

@@ -5,7 +5,6 @@
 //! bank           the view of all regions that a node offers to its operators
 //! map_file       takes a changed file as the new map, unless that would do harm
 //! survey         asks all regions for their reports, and finds troubles and the fastest routes
-//! host_name      resolves the host names of peering ports in the background
 //! peering_port   accepts requests of other regions, by the rules in `transaction::border`
 //! foreign        blocking connections to peering ports, for the survey and for votes
 //! reconcile      settles the payments of all regions after a restore
@@ -15,7 +14,6 @@
 pub(crate) mod abroad;
 pub mod bank;
 pub(crate) mod foreign;
-pub(crate) mod host_name;
 pub(crate) mod map_file;
 pub mod peering_port;
 pub mod reconcile;
@@ -32,12 +30,14 @@ use bytes::Bytes;
 use net::tls::name::{Holder, Label};
 use net::tls::stream::Reception;
 use raft::ids::NodeId;
+use transaction::regions::peering::Peering;
 use transaction::regions::{MAP_BYTES_MAX, Regions};
 use transaction::routes::Routes;
 
 use crate::config::Layout;
 use crate::config::error::EngineError;
 pub use crate::config::error::region::RegionError;
+use crate::network::addresses::place::Place;
 use crate::network::tls::Tls;
 use crate::service::region::bank::{Bank, NodeReport};
 use crate::telemetry::trouble::Trouble;
@@ -263,7 +263,7 @@ impl Region {
                 place: place + 1,
             })
         })?;
-        let found = host_name::place(peering).resolve();
+        let found = host_and_port(peering).resolve();
         let found = found.map_err(|error| told(RegionError::Name(error)))?;
         let outward = found.iter().find(|address| !address.ip().is_loopback());
         Ok(*outward.unwrap_or(&found[0]))
@@ -290,6 +290,11 @@ pub fn read_map(path: &Path) -> Result<Regions, EngineError> {
     let bytes = wal::whole_file::read(path, MAP_BYTES_MAX as u64);
     let bytes = bytes.map_err(|error| told(RegionError::File(error)))?;
     Regions::parse(&bytes).map_err(|error| told(error.into()))
+}
+
+/// Returns the host and the port of an entry of the map.
+fn host_and_port(peering: &Peering) -> Place {
+    peering.to_string().parse().expect("the map was checked")
 }
 
 /// Returns the name of a cluster for messages.

@@ -1,39 +1,40 @@
-//! The thread that resolves the host names of the other nodes again, in case they have moved.
+//! Follows the host names of a node's peers, in case they move.
 //!
-//! - Cores report which nodes are connected, and poll a version counter to notice new addresses.
-//!   They never block.
-//! - The names of connected nodes are resolved too, but less often. A node that has moved may dial
+//! - Cores report which peers are connected, and poll a version counter to notice new addresses.
+//!   They never block. A thread takes their reports and subscribes to the names, because a thread that
+//!   a core started would inherit that core's CPU affinity.
+//! - The names of connected peers are resolved too, but less often. A node that has moved may dial
 //!   this one before the name server knows of the move, and the gateway still needs its address.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{io, thread};
 
 use raft::ids::NodeId;
 
+use crate::network::addresses::host_name::HostName;
+use crate::network::addresses::name_resolver::{Answer, PAUSE, Subscription, subscribe};
 use crate::network::addresses::place::Place;
 use crate::telemetry::notices::{Notice, Notices, Severity};
 
-/// How often the names are looked up while a node is unreachable, and while all are connected.
-const EVERY: Duration = Duration::from_secs(2);
-const EVERY_CONNECTED: Duration = Duration::from_secs(10);
+/// The pause between two lookups of a connected peer.
+const PAUSE_CONNECTED: Duration = Duration::from_secs(10);
 
-/// A core's handle to the lookup thread. Each core has its own clone.
+/// A core's view of the peers' addresses. Each core has its own clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Lookup {
     core: u16,
-    told: Sender<Told>,
-    found: Arc<LookupOutcome>,
-    /// The last version of `found` that this core has processed.
+    events: Sender<PeerEvent>,
+    shared: Arc<Shared>,
+    /// The last version of the addresses that this core has processed.
     seen: u64,
 }
 
-#[derive(Clone, Debug)]
-enum Told {
+enum PeerEvent {
     /// A core has connected to a node, or lost the connection.
     Link {
         core: u16,
@@ -45,40 +46,59 @@ enum Told {
 }
 
 #[derive(Debug, Default)]
-struct LookupOutcome {
+struct Shared {
     version: AtomicU64,
-    /// The resolved address of each node's core 0. The lock is held only briefly.
-    places: Mutex<Vec<(NodeId, SocketAddr)>>,
+    peers: Mutex<Peers>,
+    notices: Notices,
+}
+
+#[derive(Debug, Default)]
+struct Peers {
+    named: BTreeMap<NodeId, NamedPeer>,
+    /// The pairs of peer and local core that are currently connected.
+    connected: BTreeSet<(NodeId, u16)>,
+}
+
+#[derive(Debug)]
+struct NamedPeer {
+    /// The addresses of the peer's core 0.
+    name: HostName,
+    subscription: Option<Subscription>,
+    /// True if the name was reported as unknown.
+    is_unknown: bool,
 }
 
 impl Lookup {
-    /// Starts the lookup thread, which ends when the last core drops its handle.
+    /// Begins to follow these names, until the last core drops its clone.
     ///
     /// # Errors
     /// Fails if the system cannot start a thread.
     pub(crate) fn start(names: Vec<(NodeId, Place)>, notices: Notices) -> io::Result<Self> {
-        let (told, inbox) = channel();
-        let found = Arc::<LookupOutcome>::default();
-        let names = Names {
-            names,
-            connected: BTreeSet::new(),
-            unknown: BTreeSet::new(),
-            found: Arc::clone(&found),
+        let (events, inbox) = channel();
+        let shared = Arc::new(Shared {
             notices,
+            ..Shared::default()
+        });
+        let own = Arc::clone(&shared);
+        let run = move || {
+            for event in std::iter::once(PeerEvent::Names(names)).chain(inbox) {
+                let Ok(mut peers) = own.peers.lock() else {
+                    return;
+                };
+                peers.take_event(event);
+                peers.subscribe(&own);
+            }
         };
-        let thread = thread::Builder::new().name("names".to_owned());
-        // The thread is never joined, because a name server may answer late and nothing depends on
-        // the thread's end.
-        thread.spawn(move || names.run(&inbox, &mut Place::resolve))?;
+        thread::Builder::new().name("peers".to_owned()).spawn(run)?;
         Ok(Self {
             core: 0,
-            told,
-            found,
+            events,
+            shared,
             seen: 0,
         })
     }
 
-    /// Returns a handle for another core.
+    /// Returns a clone for another core.
     pub(crate) fn of_core(&self, core: u16) -> Self {
         Self {
             core,
@@ -86,8 +106,7 @@ impl Lookup {
         }
     }
 
-    /// Forwards a shard's notice to the lookup thread if it reports that a peer has connected or
-    /// disconnected.
+    /// Passes on a shard's notice if it reports that a peer has connected or disconnected.
     pub(crate) fn hear(&self, notice: &Notice) {
         let (node, is_connected) = match notice {
             Notice::PeerConnected(node) => (*node, true),
@@ -95,7 +114,7 @@ impl Lookup {
             _ => return,
         };
         // The thread lives as long as a sender exists.
-        let _ = self.told.send(Told::Link {
+        let _ = self.events.send(PeerEvent::Link {
             core: self.core,
             node,
             is_connected,
@@ -110,200 +129,145 @@ impl Lookup {
         self.seen = 0;
         if self.core == 0 {
             let names = peers.filter(|(_, place)| place.fixed().is_none());
-            let _ = self.told.send(Told::Names(names.collect()));
+            let _ = self.events.send(PeerEvent::Names(names.collect()));
         }
     }
 
     /// Calls `tell` with the resolved core 0 address of every named node, if any address has
     /// changed since the last call.
     pub(crate) fn moved(&mut self, mut tell: impl FnMut(NodeId, SocketAddr)) {
-        let version = self.found.version.load(Ordering::Acquire);
-        if version == self.seen {
-            return;
-        }
+        let version = self.shared.version.load(Ordering::Acquire);
         // A core must not block on the lock. The next turn tries again.
-        let Ok(places) = self.found.places.try_lock() else {
-            return;
-        };
-        self.seen = version;
-        for &(node, address) in places.iter() {
-            tell(node, address);
+        if version != self.seen
+            && let Ok(peers) = self.shared.peers.try_lock()
+        {
+            self.seen = version;
+            for (node, peer) in &peers.named {
+                peer.name
+                    .address()
+                    .into_iter()
+                    .for_each(|at| tell(*node, at));
+            }
         }
     }
 }
 
-struct Names {
-    names: Vec<(NodeId, Place)>,
-    /// The pairs of peer and local core that are currently connected.
-    connected: BTreeSet<(NodeId, u16)>,
-    /// Nodes whose names were reported as unknown.
-    unknown: BTreeSet<NodeId>,
-    found: Arc<LookupOutcome>,
-    notices: Notices,
-}
-
-impl Names {
-    fn run(
-        mut self,
-        inbox: &Receiver<Told>,
-        resolve: &mut impl FnMut(&Place) -> io::Result<Vec<SocketAddr>>,
-    ) {
-        loop {
-            let is_complete = (self.names.iter()).all(|(node, _)| self.is_settled(*node));
-            let told = if self.names.is_empty() {
-                inbox.recv().map_err(|_| RecvTimeoutError::Disconnected)
-            } else {
-                self.look(resolve);
-                inbox.recv_timeout(if is_complete { EVERY_CONNECTED } else { EVERY })
-            };
-            match told {
-                Ok(told) => self.take(told),
-                Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => return,
-            }
-            // Drain the inbox, so that a burst of reports causes only one round of lookups.
-            while let Ok(told) = inbox.try_recv() {
-                self.take(told);
-            }
-        }
-    }
-
-    fn take(&mut self, told: Told) {
-        match told {
-            Told::Link {
+impl Peers {
+    fn take_event(&mut self, event: PeerEvent) {
+        match event {
+            PeerEvent::Link {
                 core,
                 node,
-                is_connected: true,
+                is_connected,
             } => {
-                self.connected.insert((node, core));
-            }
-            Told::Link { core, node, .. } => {
-                self.connected.remove(&(node, core));
-            }
-            Told::Names(names) => {
-                if let Ok(mut places) = self.found.places.lock() {
-                    let stays = |node: NodeId| {
-                        names
-                            .iter()
-                            .any(|named| named.0 == node && self.names.contains(named))
-                    };
-                    places.retain(|(node, _)| stays(*node));
+                match is_connected {
+                    true => self.connected.insert((node, core)),
+                    false => self.connected.remove(&(node, core)),
+                };
+                if let Some(peer) = self.named.get(&node) {
+                    peer.subscription.iter().for_each(Subscription::refresh);
                 }
-                self.names = names;
+            }
+            PeerEvent::Names(names) => {
+                (self.named)
+                    .retain(|node, peer| names.contains(&(*node, peer.name.place().clone())));
+                for (node, place) in names {
+                    self.named.entry(node).or_insert(NamedPeer {
+                        name: HostName::new(place),
+                        subscription: None,
+                        is_unknown: false,
+                    });
+                }
             }
         }
     }
 
-    /// Returns true if the node is connected and its name has been resolved. A connection alone is
-    /// not enough: the peer may have dialled this node, and clients still need the peer's address.
-    fn is_settled(&self, node: NodeId) -> bool {
-        let mut cores = self.connected.range((node, 0)..=(node, u16::MAX));
-        let places = self.found.places.lock();
-        cores.next().is_some()
-            && places.is_ok_and(|places| places.iter().any(|found| found.0 == node))
-    }
-
-    /// Resolves the names of all nodes.
-    fn look(&mut self, resolve: &mut impl FnMut(&Place) -> io::Result<Vec<SocketAddr>>) {
-        for at in 0..self.names.len() {
-            let (node, place) = &self.names[at];
-            let node = *node;
-            let is_settled = self.is_settled(node);
-            let subject = u64::from(node.0);
-            match resolve(place) {
-                Ok(found) => {
-                    self.unknown.remove(&node);
-                    if let Some(address) = self.found.take(node, &found, is_settled) {
-                        let text = format!("node {node}, {place}, is at {address}");
-                        self.notices
-                            .say(Severity::Info, "a node has moved", subject, text);
-                    }
-                }
-                Err(error) => {
-                    if !is_settled && self.unknown.insert(node) {
-                        let text = format!("node {node} is not found: {error}");
-                        self.notices
-                            .say(Severity::Warning, "a name is unknown", subject, text);
-                    }
-                }
+    /// Subscribes to the new names. If a thread cannot be started, the next event tries again.
+    fn subscribe(&mut self, shared: &Arc<Shared>) {
+        for (&node, peer) in &mut self.named {
+            if peer.subscription.is_none() {
+                let (shared, place) = (Arc::downgrade(shared), peer.name.place().clone());
+                let subscriber = move |answer| shared.upgrade()?.take_answer(node, &place, answer);
+                peer.subscription = subscribe(peer.name.place().clone(), subscriber).ok();
             }
         }
     }
 }
 
-impl LookupOutcome {
-    /// Stores the lookup result for a node. If the name of an unreachable node has several
-    /// addresses, each call moves on to the next one. Returns the address if the node has moved, that
-    /// is, if its previous address is not among the results.
-    fn take(&self, node: NodeId, found: &[SocketAddr], is_settled: bool) -> Option<SocketAddr> {
-        let mut places = self.places.lock().ok()?;
-        let known = places.iter().position(|(known, _)| *known == node);
-        let tried = known.and_then(|at| found.iter().position(|one| *one == places[at].1));
-        let next = tried.map_or(0, |tried| (tried + usize::from(!is_settled)) % found.len());
-        let address = *found.get(next)?;
-        match known {
-            Some(at) if places[at].1 == address => return None,
-            Some(at) => places[at].1 = address,
-            None => places.push((node, address)),
+impl Shared {
+    /// Takes the answer about a peer's name, and returns the pause before the next lookup. While the peer
+    /// is unreachable, each answer moves on to the next of its addresses.
+    fn take_answer(&self, node: NodeId, place: &Place, answer: Answer) -> Option<Duration> {
+        let mut peers = self.peers.lock().ok()?;
+        let Peers { named, connected } = &mut *peers;
+        let peer = (named.get_mut(&node)).filter(|peer| peer.name.place() == place)?;
+        let before = peer.name.address();
+        // A connection alone is not enough: the peer may have dialled this node, and clients still need
+        // the peer's address.
+        let mut cores = connected.range((node, 0)..=(node, u16::MAX));
+        let is_settled = cores.next().is_some() && before.is_some();
+        let say = |severity, kind, text| self.notices.say(severity, kind, node.0.into(), text);
+        match peer.name.take_answer(answer) {
+            Ok(()) => {
+                peer.is_unknown = false;
+                let address = peer.name.address()?;
+                if before != Some(address) {
+                    let text = format!("node {node}, {place}, is at {address}");
+                    say(Severity::Info, "a node has moved", text);
+                } else if !is_settled {
+                    peer.name.skip(address);
+                }
+            }
+            Err(_) if is_settled || peer.is_unknown => {}
+            Err(error) => {
+                peer.is_unknown = true;
+                let text = format!("node {node} is not found: {error}");
+                say(Severity::Warning, "a name is unknown", text);
+            }
         }
-        drop(places);
-        self.version.fetch_add(1, Ordering::Release);
-        tried.is_none().then_some(address)
+        if peer.name.address() != before {
+            self.version.fetch_add(1, Ordering::Release);
+        }
+        Some(if is_settled { PAUSE_CONNECTED } else { PAUSE })
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_node_is_followed_to_its_new_address_whether_it_is_connected_or_not() {
-        let found = Arc::<LookupOutcome>::default();
-        let place: Place = "db2:4000".parse().expect("a name");
-        let mut names = Names {
-            names: vec![(NodeId(2), place)],
-            connected: BTreeSet::new(),
-            unknown: BTreeSet::new(),
-            found: Arc::clone(&found),
-            notices: Notices::default(),
-        };
-        let (told, _inbox) = channel();
-        let mut core = Lookup {
-            core: 1,
-            told,
-            found,
-            seen: 0,
-        };
-        let moves = |core: &mut Lookup| {
-            let mut moves = Vec::new();
-            core.moved(|node, address| moves.push((node.0, address.to_string())));
-            moves
-        };
-        let at = |last| vec![SocketAddr::from(([10, 0, 0, last], 4000))];
-        names.look(&mut |_| Ok(at(2)));
-        assert_eq!(moves(&mut core), [(2, "10.0.0.2:4000".to_owned())]);
-        assert_eq!(moves(&mut core), []);
-        let connected = |is_connected| Told::Link {
-            core: 1,
-            node: NodeId(2),
-            is_connected,
-        };
-        names.take(connected(true));
-        names.look(&mut |_| Ok([at(2), at(3)].concat()));
-        assert_eq!(moves(&mut core), [], "an address that works is kept");
-        for last in [9, 2] {
-            names.look(&mut |_| Ok(at(last)));
-            assert_eq!(moves(&mut core), [(2, format!("10.0.0.{last}:4000"))]);
-        }
-        names.take(connected(false));
-        names.look(&mut |_| Err(io::Error::other("nobody answers")));
-        assert_eq!(moves(&mut core), [], "it may still be where it was");
-        let both = || [at(2), at(3)].concat();
-        names.look(&mut |_| Ok(both()));
-        assert_eq!(moves(&mut core), [(2, "10.0.0.3:4000".to_owned())]);
-        names.look(&mut |_| Ok(both()));
-        assert_eq!(moves(&mut core), [(2, "10.0.0.2:4000".to_owned())]);
-        names.look(&mut |_| Ok(at(7)));
-        assert_eq!(moves(&mut core), [(2, "10.0.0.7:4000".to_owned())]);
+#[test]
+fn a_node_is_followed_to_its_new_address_whether_it_is_connected_or_not() {
+    let (shared, node) = (Arc::<Shared>::default(), NodeId(2));
+    let place: Place = "db2:4000".parse().expect("a name");
+    let mut core = Lookup {
+        core: 1,
+        events: channel().0,
+        shared: Arc::clone(&shared),
+        seen: 0,
+    };
+    let at = |last| SocketAddr::from(([10, 0, 0, last], 4000));
+    let mut moves_after = |answer: Answer| {
+        shared.take_answer(node, &place, answer);
+        let mut moves = Vec::new();
+        core.moved(|node, address| moves.push((node, address)));
+        moves
+    };
+    let report = |event| shared.peers.lock().expect("no panic").take_event(event);
+    let link = |is_connected| PeerEvent::Link {
+        core: 1,
+        node,
+        is_connected,
+    };
+    report(PeerEvent::Names(vec![(node, place.clone())]));
+    assert_eq!(moves_after(Ok(vec![at(2)])), [(node, at(2))]);
+    report(link(true));
+    let both = || Ok(vec![at(2), at(3)]);
+    assert_eq!(moves_after(both()), [], "an address that works is kept");
+    for last in [9, 2] {
+        assert_eq!(moves_after(Ok(vec![at(last)])), [(node, at(last))]);
     }
+    report(link(false));
+    let failure = Err(io::Error::other("nobody answers"));
+    assert_eq!(moves_after(failure), [], "it may still be where it was");
+    for last in [3, 2] {
+        assert_eq!(moves_after(both()), [(node, at(last))]);
+    }
+    assert_eq!(moves_after(Ok(vec![at(7)])), [(node, at(7))]);
 }

@@ -30,11 +30,11 @@ use raft::ids::{NodeId, Time};
 use rustc_hash::FxHashMap;
 
 use crate::config::Layout;
+use crate::network::addresses::host_name::HostName;
 use crate::runtime::driver::gateway_channel::GatewayChannel;
 use crate::service::gateway::coordinator::roster::Found;
 use crate::service::gateway::limits;
 use crate::service::region::abroad::Abroad;
-use crate::service::region::host_name::HostName;
 
 /// The refusal to record when either side has rejected a certificate. It is permanent, because the
 /// next connection would fail as well.
@@ -344,7 +344,10 @@ impl Upstreams {
             if let Some(host) = self.hosts.get_mut(&at)
                 && now >= upstream.redial_at
             {
-                let Some(address) = host.address(now) else {
+                let warn = |error| {
+                    log::warn!("a region is not found: {error}; check `peering` in the map")
+                };
+                let Some(address) = host.next_address(now, warn) else {
                     return false;
                 };
                 (upstream.address, codec) = (address, Codec::Lz4);

@@ -21,13 +21,13 @@ use net::tls::stream::Wire;
 use raft::caller::Caller;
 use raft::ids::Time;
 
+use crate::network::addresses::host_name::HostName;
 use crate::network::addresses::place::Place;
 use crate::network::tls::Tls;
 use crate::service::gateway::coordinator::withdrawal::WITHOUT_SESSION;
 use crate::service::gateway::coordinator::{IS_READING, READING};
 use crate::service::gateway::delegates::Delegation;
 use crate::service::gateway::limits::{REDIAL_NS, SILENT_NS};
-use crate::service::region::host_name::HostName;
 
 const TOKEN: Token = Token(usize::MAX - 1);
 const PING_NS: u64 = SILENT_NS / 4;
@@ -189,7 +189,8 @@ impl Gateways {
 
     fn dial(&mut self, registry: &Registry, now: Time) -> io::Result<Connection> {
         let unknown = || io::Error::other("the name cannot be looked up");
-        let mut stream = TcpStream::connect(self.current().address(now).ok_or_else(unknown)?)?;
+        let address = self.current().next_address(now, drop);
+        let mut stream = TcpStream::connect(address.ok_or_else(unknown)?)?;
         stream.set_nodelay(true)?;
         registry.register(&mut stream, TOKEN, Interest::READABLE | Interest::WRITABLE)?;
         let wire = match &self.tls {

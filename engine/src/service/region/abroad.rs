@@ -17,7 +17,7 @@ use transaction::routes::Routes;
 use crate::config::Layout;
 use crate::config::error::EngineError;
 use crate::network::addresses::place::Place;
-use crate::service::region::{Region, host_name, name_of};
+use crate::service::region::{Region, host_and_port, name_of};
 
 /// The interval at which an unresponsive decision cluster is probed.
 const PROBE_EVERY_NS: u64 = 5_000_000_000;
@@ -133,7 +133,7 @@ impl Abroad {
                 let way = Way {
                     cluster: other.cluster,
                     region: Label::new(&other.name).expect("the map was checked"),
-                    place: host_name::place(peering),
+                    place: host_and_port(peering),
                 };
                 let index = self
                     .ways

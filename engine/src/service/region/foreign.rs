@@ -12,7 +12,7 @@ use transaction::regions;
 use transaction::regions::peering::Peering;
 
 use crate::config::clock::SystemClock;
-use crate::service::region::{Region, host_name};
+use crate::service::region::{Region, host_and_port};
 
 /// The timeout for one attempt at one peering port.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -24,7 +24,7 @@ pub(super) fn connect(
     port: &Peering,
 ) -> Result<ClientConnection, String> {
     let (credentials, mut cause) = (own.reception().credentials, String::new());
-    for address in host_name::place(port)
+    for address in host_and_port(port)
         .resolve()
         .map_err(|error| error.to_string())?
     {

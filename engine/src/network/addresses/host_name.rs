@@ -1,0 +1,160 @@
+//! The known addresses of a host name, in the order in which its owner dials them.
+//!
+//! The owner never waits for the name server. The last known addresses stay in use until a lookup
+//! succeeds, and the first of them stays first for as long as the name has it.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
+use std::time::Duration;
+
+use raft::ids::Time;
+
+use crate::network::addresses::name_resolver::{self, Answer, PAUSE, Subscription};
+use crate::network::addresses::place::Place;
+
+/// The addresses of one host and port, as one owner knows them. An IP address is never looked up.
+#[derive(Debug)]
+pub struct HostName {
+    place: Place,
+    addresses: Vec<SocketAddr>,
+    lookups: Option<(Subscription, Receiver<Answer>)>,
+    /// The time from which a new connection triggers a lookup.
+    next_lookup: Time,
+    /// True if the last lookup has failed.
+    has_failed: bool,
+}
+
+impl HostName {
+    pub(crate) fn new(place: Place) -> Self {
+        Self {
+            addresses: place.fixed().into_iter().collect(),
+            place,
+            lookups: None,
+            next_lookup: Time(0),
+            has_failed: false,
+        }
+    }
+
+    /// Creates a name, and waits for its first lookup.
+    pub(crate) fn resolved(place: Place) -> Self {
+        Self {
+            addresses: place.resolve().unwrap_or_default(),
+            ..Self::new(place)
+        }
+    }
+
+    /// Creates a name that is looked up every few seconds. `wake` is called after each lookup, and the
+    /// owner must then call [`Self::update`].
+    ///
+    /// # Errors
+    /// Fails if the system cannot start a thread.
+    pub fn followed(place: Place, wake: impl Fn() + Send + 'static) -> io::Result<Self> {
+        let mut name = Self::new(place);
+        name.subscribe(Some(PAUSE), wake)?;
+        Ok(name)
+    }
+
+    /// Returns the host and the port.
+    #[must_use]
+    pub const fn place(&self) -> &Place {
+        &self.place
+    }
+
+    /// Returns the address to dial, if one is known.
+    #[must_use]
+    pub fn address(&self) -> Option<SocketAddr> {
+        self.addresses.first().copied()
+    }
+
+    /// Returns whether this is one of the known addresses.
+    #[must_use]
+    pub fn has(&self, address: SocketAddr) -> bool {
+        self.addresses.contains(&address)
+    }
+
+    /// Returns true until the first lookup has ended.
+    #[must_use]
+    pub const fn is_awaited(&self) -> bool {
+        self.addresses.is_empty() && !self.has_failed
+    }
+
+    /// Moves on to the next address, if this one is the address to dial.
+    pub fn skip(&mut self, address: SocketAddr) {
+        if self.address() == Some(address) {
+            self.addresses.rotate_left(1);
+        }
+    }
+
+    /// Takes the outcome of the next lookup, or returns `None` if no further one has ended.
+    pub fn update(&mut self) -> Option<io::Result<()>> {
+        let answer = self.lookups.as_ref()?.1.try_recv();
+        if matches!(answer, Err(TryRecvError::Disconnected)) {
+            self.lookups = None;
+        }
+        Some(self.take_answer(answer.ok()?))
+    }
+
+    /// Returns each address in turn for a new connection, and looks the name up again, because its host
+    /// may have moved. `warn` gets the first error of a series.
+    pub(crate) fn next_address(
+        &mut self,
+        now: Time,
+        warn: impl FnOnce(io::Error),
+    ) -> Option<SocketAddr> {
+        let had_failed = self.has_failed;
+        if let Some(Err(error)) = self.update().filter(|_| !had_failed) {
+            warn(error);
+        }
+        if self.lookups.is_none() && now >= self.next_lookup {
+            self.next_lookup = now.plus(PAUSE.as_nanos() as u64);
+            // A later connection tries again to start the thread.
+            let _ = self.subscribe(None, || {});
+        }
+        self.address().inspect(|address| self.skip(*address))
+    }
+
+    pub(super) fn take_answer(&mut self, answer: Answer) -> io::Result<()> {
+        self.has_failed = answer.is_err();
+        let mut found = answer?;
+        let in_use = found.iter().position(|one| Some(*one) == self.address());
+        found.rotate_left(in_use.unwrap_or(0));
+        self.addresses = found;
+        Ok(())
+    }
+
+    /// Begins one lookup, or repeated ones if there is a pause between them.
+    fn subscribe(
+        &mut self,
+        pause: Option<Duration>,
+        wake: impl Fn() + Send + 'static,
+    ) -> io::Result<()> {
+        if self.place.fixed().is_none() {
+            let (sender, answers) = sync_channel(1);
+            let subscription = name_resolver::subscribe(self.place.clone(), move |answer| {
+                sender.send(answer).ok()?;
+                wake();
+                pause
+            })?;
+            self.lookups = Some((subscription, answers));
+        }
+        Ok(())
+    }
+}
+
+#[test]
+fn addresses_are_used_in_turn_and_outlive_their_name_server() {
+    let at = |last| SocketAddr::from(([127, 0, 0, last], 4900));
+    let mut name = HostName::new("localhost:4900".parse().expect("a name"));
+    name.next_lookup = Time(u64::MAX);
+    assert_eq!(name.next_address(Time(0), drop), None);
+    let mut next_after = |answer: Answer| {
+        _ = name.take_answer(answer);
+        name.next_address(Time(0), drop)
+    };
+    assert_eq!(next_after(Ok(vec![at(1), at(2)])), Some(at(1)));
+    assert_eq!(next_after(Err(io::ErrorKind::TimedOut.into())), Some(at(2)));
+    for last in [3, 4, 5, 3] {
+        assert_eq!(next_after(Ok(vec![at(3), at(4), at(5)])), Some(at(last)));
+    }
+}
