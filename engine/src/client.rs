@@ -10,6 +10,7 @@
 
 mod amendments;
 pub mod discovery;
+mod leaders;
 pub mod log_reader;
 pub mod members;
 mod pipeline;
@@ -32,21 +33,17 @@ use raft::caller::Caller;
 use raft::ids::{GroupId, NodeId, Time};
 
 use crate::client::discovery::Discovery;
+use crate::client::leaders::{Attempts, Leaders, Outcome};
 use crate::client::search::{OVERDUE_NS, Search};
 use crate::config::Layout;
 use crate::config::clock::SystemClock;
 use crate::network::tls::Tls;
 
 const PATIENCE_DEFAULT: Duration = Duration::from_secs(10);
-const PAUSE_MIN: Duration = Duration::from_millis(1);
-const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// The minimum time to wait for one node before trying another. The client waits `1 / ATTEMPTS` of
 /// the total timeout if that is longer.
 const ATTEMPT_MIN: Duration = Duration::from_secs(1);
 const ATTEMPTS: u32 = 4;
-/// The number of redirects that a request follows in a row. It then pauses and asks the next node,
-/// because an election is in progress or outdated nodes name each other as the leader.
-const REDIRECTS_MAX: u32 = 2;
 /// How often a client that waits for a reply checks whether the node has moved.
 const LOOK: Duration = Duration::from_millis(250);
 
@@ -73,20 +70,11 @@ pub struct Client {
     number: u64,
     patience: Duration,
     connections: BTreeMap<(NodeId, u16), ClientConnection>,
-    leaders: BTreeMap<GroupId, NodeId>,
-    /// The time at which each node last failed to answer, unless it has answered since.
-    failures: BTreeMap<NodeId, Time>,
+    leaders: Leaders,
     search: Search,
     /// The time from which the current request is overdue.
     overdue_at: Time,
     caller: Option<Caller>,
-}
-
-/// The outcome of sending a request to one node.
-enum Attempt {
-    Done(Bytes),
-    Elsewhere(Option<NodeId>, Status),
-    Refused(Status),
 }
 
 impl Client {
@@ -110,8 +98,7 @@ impl Client {
             number: 0,
             patience: PATIENCE_DEFAULT,
             connections: BTreeMap::new(),
-            leaders: BTreeMap::new(),
-            failures: BTreeMap::new(),
+            leaders: Leaders::default(),
         }
     }
 
@@ -196,43 +183,27 @@ impl Client {
         let deadline = SystemClock.now().plus(patience);
         self.overdue_at = SystemClock.now().plus(OVERDUE_NS.min(patience / 2));
         let mut last = ClientError::TimedOut(None);
-        let mut pause = PAUSE_MIN;
-        let (mut tries, mut redirects, mut refusals) = (0, 0, BTreeSet::new());
+        let (mut attempts, mut refusals) = (Attempts::default(), BTreeSet::new());
         while SystemClock.now() < deadline {
             self.follow_nodes();
             let nodes = self.layout.nodes.len();
             let is_alone = only.is_some() || nodes == 1;
-            let known = only.or_else(|| self.leaders.get(&group).copied());
-            let node = known.or_else(|| self.candidate(group, tries));
-            let node = node.expect("a layout has nodes");
+            let node =
+                only.unwrap_or_else(|| self.leaders.next_node(group, &self.layout, &mut attempts));
             let until = match is_alone {
                 true => deadline,
                 false => deadline.min(SystemClock.now().plus(self.attempt_nanos())),
             };
-            let attempt = self.attempt(node, &head, &body, (until, deadline));
-            self.note_attempt(node, &attempt);
-            match attempt {
-                Ok(Attempt::Done(result)) => {
-                    self.leaders.insert(group, node);
-                    return Ok(result);
-                }
-                Ok(Attempt::Refused(status)) => return Err(ClientError::Refused(status)),
-                Ok(Attempt::Elsewhere(leader, status)) => {
-                    tries += usize::from(known.is_none());
-                    self.leaders.remove(&group);
-                    last = ClientError::Unavailable(status);
-                    let leader = leader.filter(|&to| to != node && self.knows(to));
-                    if let Some(leader) = leader.filter(|_| redirects < REDIRECTS_MAX) {
-                        self.leaders.insert(group, leader);
-                        redirects += 1;
-                        continue;
-                    }
-                    redirects = 0;
-                }
+            let reply = self.attempt(node, &head, &body, until, deadline);
+            let outcome = self.outcome_of(node, reply.as_ref().ok());
+            let pause = self.leaders.record(group, node, outcome, &mut attempts);
+            match reply {
+                Ok((reply, result)) => match reply.status {
+                    Status::Ok => return Ok(result),
+                    status if is_passing(status) => last = ClientError::Unavailable(status),
+                    status => return Err(ClientError::Refused(status)),
+                },
                 Err(error) => {
-                    // The node is now the last candidate, so the search begins at the first.
-                    tries = known.map_or(0, |_| tries);
-                    self.leaders.remove(&group);
                     if matches!(&error, ConnectionError::Session(cause) if cause.is_for_good()) {
                         refusals.insert(node);
                         if is_alone || refusals.len() == nodes {
@@ -243,7 +214,6 @@ impl Client {
                 }
             }
             thread::park_timeout(pause);
-            pause = (2 * pause).min(PAUSE_MAX);
         }
         Err(last)
     }
@@ -268,18 +238,17 @@ impl Client {
         }
     }
 
-    fn note_attempt(&mut self, node: NodeId, attempt: &Result<Attempt, ConnectionError>) {
-        match attempt {
-            Ok(_) => self.failures.remove(&node),
-            Err(_) => self.failures.insert(node, SystemClock.now()),
-        };
-    }
-
-    /// Returns the node that is asked while no leader is known. Those that have failed come last.
-    fn candidate(&self, group: GroupId, tries: usize) -> Option<NodeId> {
-        let mut nodes = Vec::from_iter(self.layout.ranks_of(group));
-        nodes.sort_by_key(|node| self.failures.get(node));
-        nodes.get(tries % nodes.len().max(1)).copied()
+    /// Returns what a node's reply, or the lack of one, says about the leader.
+    fn outcome_of(&mut self, node: NodeId, reply: Option<&(ReplyHead, Bytes)>) -> Outcome {
+        match reply.map(|(head, _)| (head.status, NodeId(head.leader))) {
+            None => Outcome::Failed(SystemClock.now()),
+            Some((Status::Ok, _)) => Outcome::Served,
+            Some((status, leader)) if is_passing(status) => {
+                let is_redirect = leader.0 != 0 && leader != node && self.knows(leader);
+                Outcome::Elsewhere(is_redirect.then_some(leader))
+            }
+            Some(_) => Outcome::Refused,
+        }
     }
 
     fn attempt_nanos(&self) -> u64 {
@@ -323,22 +292,13 @@ impl Client {
         node: NodeId,
         head: &RequestHead,
         body: &Bytes,
-        (deadline, latest): (Time, Time),
-    ) -> Result<Attempt, ConnectionError> {
+        deadline: Time,
+        latest: Time,
+    ) -> Result<(ReplyHead, Bytes), ConnectionError> {
         let core = self.layout.core_of(GroupId(head.group));
         let address = self.layout.address_of(node, core);
-        let address = address.ok_or(io::Error::from(ErrorKind::AddrNotAvailable))?;
-        let mut connection = match self.connections.remove(&(node, core)) {
-            Some(connection) => connection,
-            None => {
-                let options = ClientOptions {
-                    timeout: left(deadline)?.min(Duration::from_nanos(self.attempt_nanos())),
-                    clock: || SystemClock.now().0,
-                    ..ClientOptions::new(self.layout.cluster)
-                };
-                connect(address, options, self.search.tls.as_ref())?
-            }
-        };
+        let timeout = left(deadline)?.min(Duration::from_nanos(self.attempt_nanos()));
+        let mut connection = self.take_connection(node, core, timeout)?;
         connection.set_timeout(left(deadline)?);
         connection.queue_for(
             self.caller_name(),
@@ -348,13 +308,13 @@ impl Client {
         )?;
         connection.flush()?;
         let mut wait = slow_reads::Wait::new(head, deadline, latest);
-        let (reply, result) = loop {
+        let reply = loop {
             let left = wait.left(&mut connection)?;
             let frame = match connection.receive(left.min(LOOK)) {
                 // The machine that a node has left may never close the connection.
                 Err(ConnectionError::TimedOut) => {
                     self.follow_nodes();
-                    match self.layout.address_of(node, core) == Some(address) {
+                    match self.layout.address_of(node, core) == address {
                         true => continue,
                         false => return Err(ConnectionError::TimedOut),
                     }
@@ -374,23 +334,42 @@ impl Client {
         };
         // The connection is reused only after a complete exchange. Every error above drops it.
         self.connections.insert((node, core), connection);
-        Ok(match reply.status {
-            Status::Ok => Attempt::Done(result),
-            status if is_passing(status) => {
-                let leader = Some(NodeId(reply.leader)).filter(|leader| leader.0 != 0);
-                Attempt::Elsewhere(leader, reply.status)
-            }
-            refused => Attempt::Refused(refused),
-        })
+        Ok(reply)
+    }
+
+    /// Removes and returns the open connection to a core, or opens one.
+    fn take_connection(
+        &mut self,
+        node: NodeId,
+        core: u16,
+        timeout: Duration,
+    ) -> Result<ClientConnection, ConnectionError> {
+        if let Some(connection) = self.connections.remove(&(node, core)) {
+            return Ok(connection);
+        }
+        let address = self.layout.address_of(node, core);
+        let address = address.ok_or(io::Error::from(ErrorKind::AddrNotAvailable))?;
+        connect(
+            address,
+            self.layout.cluster,
+            timeout,
+            self.search.tls.as_ref(),
+        )
     }
 }
 
-/// Connects to a core, over TLS if certificates are given.
+/// Connects to a core or a peering port of a cluster, over TLS if certificates are given.
 pub(crate) fn connect(
     address: SocketAddr,
-    options: ClientOptions,
+    cluster: u64,
+    timeout: Duration,
     tls: Option<&Tls>,
 ) -> Result<ClientConnection, ConnectionError> {
+    let options = ClientOptions {
+        timeout,
+        clock: || SystemClock.now().0,
+        ..ClientOptions::new(cluster)
+    };
     match tls {
         None => ClientConnection::connect_with(address, options),
         Some(tls) => ClientConnection::connect_secured(address, options, tls.credentials()),

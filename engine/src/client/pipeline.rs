@@ -7,61 +7,54 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use net::checksum::crc;
-use net::client::{ClientConnection, ClientOptions};
+use net::client::ClientConnection;
 use net::inspect::{InspectHead, Topic};
 use net::request::{Consistency, ReplyHead, RequestHead, Status};
 use raft::ids::{GroupId, NodeId};
 use serde_json::Value;
 use transaction::Ask;
 
+use super::leaders::{Attempts, Outcome};
 use super::members::{Placement, placed_progress};
 use super::search::OVERDUE_NS;
-use super::{ATTEMPT_MIN, Client, PAUSE_MAX, PAUSE_MIN, connect, left, nanos};
+use super::{ATTEMPT_MIN, Client, left, nanos};
 use crate::config::clock::SystemClock;
+
+/// The wait for a reply once the deadline has passed. Replies that arrived while another connection was
+/// awaited thus still count.
+const LATE_WAIT: Duration = Duration::from_millis(1);
 
 impl Client {
     /// Sends idempotent requests to their groups' leaders without waiting for one another, and
     /// returns the replies in the same order. A request that fails or times out has `None`.
     pub(crate) fn request_all(&mut self, asks: &[Ask]) -> Vec<Option<Bytes>> {
         let (mut results, began) = (vec![None; asks.len()], SystemClock.now());
-        let mut open = Vec::from_iter(0..asks.len());
+        let mut open = Vec::from_iter((0..asks.len()).map(|index| (index, Attempts::default())));
         self.overdue_at = began.plus(OVERDUE_NS);
-        for attempt in 0.. {
+        loop {
             self.follow_nodes();
-            let sent = open
-                .iter()
-                .map(|at| (self.guess_leader(&asks[*at], attempt), &asks[*at]));
-            let sent = Vec::from_iter(sent);
+            let sent = Vec::from_iter(open.iter_mut().map(|(index, attempts)| {
+                let (ask, group) = (&asks[*index], GroupId(asks[*index].group));
+                (self.leaders.next_node(group, &self.layout, attempts), ask)
+            }));
             // A slow group gets more time with each attempt.
-            let patience = ATTEMPT_MIN + Duration::from_nanos(SystemClock.now().since(began));
-            let mut replies = self
-                .exchange(&sent, Consistency::Linearizable, patience)
-                .into_iter();
-            let mut sent = sent.into_iter();
-            open.retain(|at| {
-                let (node, ask) = sent.next().expect("one for each open request");
-                let (group, reply) = (GroupId(ask.group), replies.next().flatten());
-                self.leaders.remove(&group);
-                let Some((head, body)) = reply else {
-                    return true;
-                };
-                let leader = if head.status == Status::Ok {
-                    node
-                } else {
-                    NodeId(head.leader)
-                };
-                if leader.0 != 0 && self.knows(leader) {
-                    self.leaders.insert(group, leader);
-                }
-                results[*at] = Some(body).filter(|_| head.status == Status::Ok);
-                super::is_passing(head.status)
+            let timeout = ATTEMPT_MIN + Duration::from_nanos(SystemClock.now().since(began));
+            let replies = self.exchange(&sent, Consistency::Linearizable, timeout);
+            let (mut ended, mut pause) = (sent.into_iter().zip(replies), Duration::ZERO);
+            open.retain_mut(|(index, attempts)| {
+                let ((node, ask), reply) = ended.next().expect("one for each open request");
+                let (group, outcome) = (GroupId(ask.group), self.outcome_of(node, reply.as_ref()));
+                let is_open = matches!(outcome, Outcome::Elsewhere(_) | Outcome::Failed(_));
+                pause = pause.max(self.leaders.record(group, node, outcome, attempts));
+                results[*index] =
+                    reply.and_then(|(head, body)| (head.status == Status::Ok).then_some(body));
+                is_open
             });
             if open.is_empty() || SystemClock.now().since(began) >= nanos(self.patience) {
-                break;
+                return results;
             }
-            thread::park_timeout(PAUSE_MAX.min(PAUSE_MIN * (1 << attempt.min(10))));
+            thread::park_timeout(pause);
         }
-        results
     }
 
     /// Reads one node's replica. Returns the reply, and the group's leader as that node knows it.
@@ -110,7 +103,7 @@ impl Client {
 
     /// Returns what a node's core 0 says about its place.
     pub(crate) fn placement_of(&mut self, node: NodeId) -> Option<Placement> {
-        let mut connection = self.take_connection((node, 0))?;
+        let mut connection = self.take_connection(node, 0, ATTEMPT_MIN).ok()?;
         let placed = placed_progress(&mut connection, None, ATTEMPT_MIN).ok()??;
         self.connections.insert((node, 0), connection);
         Some(placed.placement)
@@ -129,7 +122,8 @@ impl Client {
             topic: Topic::Status,
             argument: from,
         };
-        let status = self.take_connection(core).and_then(|mut connection| {
+        let connection = self.take_connection(core.0, core.1, ATTEMPT_MIN);
+        let status = connection.ok().and_then(|mut connection| {
             connection.ask(&head).ok()?;
             let report = connection.receive(ATTEMPT_MIN).ok()?;
             self.connections.insert(core, connection);
@@ -142,16 +136,6 @@ impl Client {
         status
     }
 
-    fn guess_leader(&self, ask: &Ask, attempt: usize) -> NodeId {
-        let group = GroupId(ask.group);
-        let next = || {
-            self.layout
-                .ranks_of(group)
-                .nth(attempt % self.layout.nodes.len())
-        };
-        (self.leaders.get(&group).copied().or_else(next)).expect("a layout has nodes")
-    }
-
     /// Sends each request to its node, and returns the replies that arrive in time.
     fn exchange(
         &mut self,
@@ -160,16 +144,17 @@ impl Client {
         patience: Duration,
     ) -> Vec<Option<(ReplyHead, Bytes)>> {
         let first = self.number + 1;
-        self.number += asks.len() as u64;
-        let mut by_core: BTreeMap<(NodeId, u16), Vec<(u64, &Ask)>> = BTreeMap::new();
-        for (id, (node, ask)) in (first..).zip(asks) {
-            let core = self.layout.core_of(GroupId(ask.group));
-            by_core.entry((*node, core)).or_default().push((id, ask));
+        let mut by_core: BTreeMap<(NodeId, u16), Vec<(RequestHead, &Ask)>> = BTreeMap::new();
+        for (node, ask) in asks {
+            let group = GroupId(ask.group);
+            let head = self.begin_request(group, ask.operation, consistency);
+            let core = (*node, self.layout.core_of(group));
+            by_core.entry(core).or_default().push((head, *ask));
         }
         let (mut waiting, mut unreachable) = (Vec::new(), None);
         for (core, asks) in by_core {
             if unreachable != Some(core.0) {
-                match self.send_all(core, &asks, consistency) {
+                match self.send_all(core.0, core.1, &asks) {
                     Some(connection) => waiting.push((core, connection, asks.len())),
                     None => unreachable = Some(core.0),
                 }
@@ -181,9 +166,8 @@ impl Client {
         );
         for (core, mut connection, count) in waiting {
             let is_complete = (0..count).try_for_each(|_| {
-                // Replies that arrived while another connection was awaited still count.
                 let frame = connection
-                    .receive(left(deadline).unwrap_or(PAUSE_MIN))
+                    .receive(left(deadline).unwrap_or(LATE_WAIT))
                     .ok()?;
                 let head = ReplyHead::decode(&frame.head).ok()?;
                 *replies.get_mut(head.id.checked_sub(first)? as usize)? = Some((head, frame.bulk));
@@ -198,47 +182,15 @@ impl Client {
 
     fn send_all(
         &mut self,
-        core: (NodeId, u16),
-        asks: &[(u64, &Ask)],
-        consistency: Consistency,
+        node: NodeId,
+        core: u16,
+        requests: &[(RequestHead, &Ask)],
     ) -> Option<ClientConnection> {
-        let mut connection = self.take_connection(core)?;
-        for &(id, ask) in asks {
-            let head = RequestHead {
-                id,
-                group: ask.group,
-                operation: ask.operation,
-                consistency,
-                sent_at: SystemClock.now().0,
-                client: self.identity,
-                number: id,
-            };
-            connection
-                .queue_for(
-                    self.caller_name(),
-                    &head,
-                    &[ask.body.clone().into()],
-                    crc(&ask.body),
-                )
-                .ok()?;
+        let mut connection = self.take_connection(node, core, ATTEMPT_MIN).ok()?;
+        for (head, ask) in requests {
+            let (caller, body) = (self.caller_name(), [ask.body.clone().into()]);
+            (connection.queue_for(caller, head, &body, crc(&ask.body))).ok()?;
         }
         connection.flush().ok().map(|()| connection)
-    }
-
-    /// Removes and returns the open connection to a core, or opens one.
-    fn take_connection(&mut self, (node, core): (NodeId, u16)) -> Option<ClientConnection> {
-        self.connections.remove(&(node, core)).or_else(|| {
-            let options = ClientOptions {
-                timeout: ATTEMPT_MIN,
-                clock: || SystemClock.now().0,
-                ..ClientOptions::new(self.layout.cluster)
-            };
-            connect(
-                self.layout.address_of(node, core)?,
-                options,
-                self.search.tls.as_ref(),
-            )
-            .ok()
-        })
     }
 }

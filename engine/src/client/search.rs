@@ -15,13 +15,12 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use net::client::{ClientError, ClientOptions};
+use net::client::ClientError;
 use raft::ids::Time;
 
 use crate::client::connect;
 use crate::client::discovery::ClusterAnswer;
 use crate::config::NodeAddress;
-use crate::config::clock::SystemClock;
 use crate::network::addresses::name_resolver::{self, Answer};
 use crate::network::addresses::place::Place;
 use crate::network::tls::Tls;
@@ -197,12 +196,7 @@ fn ask_place(
     timeout: Duration,
 ) -> Result<(NodeAddress, ClusterAnswer), ClientError> {
     let ask = |mut address: SocketAddr| -> Result<_, ClientError> {
-        let options = ClientOptions {
-            timeout,
-            clock: || SystemClock.now().0,
-            ..ClientOptions::new(cluster)
-        };
-        let mut connection = connect(address, options, tls)?;
+        let mut connection = connect(address, cluster, timeout, tls)?;
         let answer = ClusterAnswer::ask(&mut connection, timeout)?;
         let (id, core) = (connection.welcome().node, connection.welcome().core);
         address.set_port(address.port().saturating_sub(core));

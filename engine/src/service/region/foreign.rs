@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use net::checksum::crc;
-use net::client::{ClientConnection, ClientError, ClientOptions};
+use net::client::{ClientConnection, ClientError};
 use net::frame::Kind;
 use net::request::{ReplyHead, RequestHead, Status};
 use net::tls::name::{Holder, Label};
 use transaction::regions;
 use transaction::regions::peering::Peering;
 
-use crate::config::clock::SystemClock;
+use crate::client;
 use crate::service::region::{Region, host_and_port};
 
 /// The timeout for one attempt at one peering port.
@@ -23,17 +23,12 @@ pub(super) fn connect(
     region: &regions::Region,
     port: &Peering,
 ) -> Result<ClientConnection, String> {
-    let (credentials, mut cause) = (own.reception().credentials, String::new());
+    let mut cause = String::new();
     for address in host_and_port(port)
         .resolve()
         .map_err(|error| error.to_string())?
     {
-        let options = ClientOptions {
-            timeout: PATIENCE,
-            clock: || SystemClock.now().0,
-            ..ClientOptions::new(region.cluster)
-        };
-        match ClientConnection::connect_secured(address, options, &credentials) {
+        match client::connect(address, region.cluster, PATIENCE, Some(own.tls())) {
             // The certificate must name the expected region, so that no region can pose as another.
             Ok(open) if open.holder() == Label::new(&region.name).map(Holder::Region) => {
                 return Ok(open);

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
-use net::client::{ClientConnection, ClientError as ConnectionError, ClientOptions};
+use net::client::ClientError as ConnectionError;
 use net::inspect::{InspectHead, Topic};
 use raft::ids::GroupId;
 use serde_json::Value;
@@ -17,7 +17,7 @@ pub use transaction::regions::Regions;
 use transaction::{Ask, address};
 
 use crate::client::discovery::Discovery;
-use crate::client::{Client, ClientError};
+use crate::client::{Client, ClientError, connect};
 use crate::config::NodeAddress;
 use crate::config::clock::SystemClock;
 use crate::network::tls::Tls;
@@ -74,17 +74,8 @@ impl Cluster {
         node: &NodeAddress,
         timeout: Duration,
     ) -> Result<Option<Lineage>, ConnectionError> {
-        let options = ClientOptions {
-            timeout,
-            clock: || SystemClock.now().0,
-            ..ClientOptions::new(self.operator.layout().cluster)
-        };
-        let mut core = match &self.operator.tls {
-            None => ClientConnection::connect_with(node.address, options),
-            Some(tls) => {
-                ClientConnection::connect_secured(node.address, options, tls.credentials())
-            }
-        }?;
+        let (cluster, tls) = (self.operator.layout().cluster, self.operator.tls.as_ref());
+        let mut core = connect(node.address, cluster, timeout, tls)?;
         core.ask(&InspectHead {
             id: 1,
             topic: Topic::Status,
