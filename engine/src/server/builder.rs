@@ -21,13 +21,13 @@ use crate::node::monitor::Monitor;
 use crate::node::security::Security;
 use crate::node::{Node, NodeBuilder};
 use crate::server::ledgers::Memory;
-use crate::server::rebuilding::{self, RebuildThread, Rebuilding};
+use crate::server::rebuilding::{self, Rebuilding};
 use crate::server::{Server, ServerStopper};
+use crate::service::background::thread::ServiceThread;
 use crate::service::gateway::{Gateway, with_sessions};
-use crate::service::moments::{LastMoment, MomentThread, Moments, Periods};
+use crate::service::moments::{LastMoment, Moments, Periods};
 use crate::service::region::peering_port::PeeringPort;
-use crate::service::resolver::TransactionResolver;
-use crate::service::spill;
+use crate::service::{node_services, spill};
 use crate::storage::folder::{Folder, FormatOptions};
 use crate::storage::keys::{KeysError, Provider};
 use crate::telemetry::backup::BackupAge;
@@ -232,7 +232,7 @@ impl ServerBuilder {
     fn run(mut self, started: impl Fn(&Node)) -> Result<(), EngineError> {
         let folder = self.open_folder()?;
         rebuilding::tidy(&self.node.dir);
-        let for_rebuilding = (folder.origin(), self.memory.accounts.clone());
+        let (origin, accounts) = (folder.origin(), self.memory.accounts.clone());
         let new_ledger = std::mem::take(&mut self.memory).ledgers(&folder, &self.node.options);
         drop(folder);
         self.node = self.node.with_cold_keys()?;
@@ -259,14 +259,12 @@ impl ServerBuilder {
                     gateway.address()
                 );
             }
-            let services = start_services(&node, &self.node.security)?;
-            let (moments, rebuilding) = self.start_backup(&node, for_rebuilding.clone())?;
-            let last = moments.as_ref().map(|moments| moments.last.clone());
+            let (services, last) = self.start_services(&node, origin, accounts.clone())?;
             self.stopper.awaits(last.clone());
             started(&node);
             let result = node.wait();
             last.inspect(LastMoment::report);
-            drop((rebuilding, services, moments));
+            drop(services);
             let is_stopped = self.stopper.attach(None);
             match result {
                 Err(error) if error.is_repaired_by_restart() && !is_stopped => {
@@ -283,40 +281,56 @@ impl ServerBuilder {
         self.node.options.history.as_ref()?.cold.as_ref()
     }
 
-    /// Starts the threads that make the backup's moments and lost chapters, if the node has a store.
-    fn start_backup(
+    /// Starts the node's background services, and returns them in the order in which they are stopped.
+    /// A node with an object store also has a last moment.
+    fn start_services(
         &self,
         node: &Node,
-        (origin, accounts): (Option<Origin>, Option<ChunkSource>),
-    ) -> Result<(Option<MomentThread>, Option<RebuildThread>), EngineError> {
-        let store = self.cold().cloned().zip(node.expected_store.clone());
-        let moments =
-            (store.zip(self.node.backup.clone())).map(|((cold, expectation), age)| Moments {
-                expectation,
-                layout: node.layout().clone(),
-                node: node.id(),
-                tls: self.node.security.tls().cloned(),
-                cold,
-                cold_keys: self.node.cold_keys.clone(),
-                folder_keys: self.node.security.keys().cloned(),
-                periods: self.cold_every,
-                age,
-            });
-        let rebuilding = moments.clone().map(|node| Rebuilding {
-            node,
-            dir: self.node.dir.clone(),
-            previous_store: self.node.old_history.previous_store.clone(),
-            origin,
-            accounts,
-        });
+        origin: Option<Origin>,
+        accounts: Option<ChunkSource>,
+    ) -> Result<(Vec<ServiceThread>, Option<LastMoment>), EngineError> {
         let failed = |source| EngineError::Start { core: 0, source };
-        Ok((
-            moments.map(Moments::start).transpose().map_err(failed)?,
-            rebuilding
-                .map(Rebuilding::start)
-                .transpose()
-                .map_err(failed)?,
-        ))
+        let (layout, id, security) = (node.layout(), node.id(), &self.node.security);
+        let (tls, region) = (security.tls().cloned(), security.region());
+        let (moments, mut services) = (self.moments(node), Vec::new());
+        if let Some(moments) = &moments {
+            let rebuilding = Rebuilding {
+                node: moments.clone(),
+                dir: self.node.dir.clone(),
+                previous_store: self.node.old_history.previous_store.clone(),
+                origin,
+                accounts,
+            };
+            services.push(rebuilding.start().map_err(failed)?);
+        }
+        if let Some(region) = region {
+            let port = PeeringPort::open(region, layout, id, tls.clone())?;
+            log::info!(target: TARGET, "other regions are served on {}", port.address());
+            services.push(port.thread);
+        }
+        services.extend(node_services::start(layout, id, tls, region).map_err(failed)?);
+        let (maker, last) = moments
+            .map(Moments::start)
+            .transpose()
+            .map_err(failed)?
+            .unzip();
+        services.extend(maker);
+        Ok((services, last))
+    }
+
+    /// Returns the settings of the backup's threads, if the node has an object store.
+    fn moments(&self, node: &Node) -> Option<Moments> {
+        Some(Moments {
+            cold: self.cold()?.clone(),
+            expectation: node.expected_store.clone()?,
+            age: self.node.backup.clone()?,
+            layout: node.layout().clone(),
+            node: node.id(),
+            tls: self.node.security.tls().cloned(),
+            cold_keys: self.node.cold_keys.clone(),
+            folder_keys: self.node.security.keys().cloned(),
+            periods: self.cold_every,
+        })
     }
 
     fn open_folder(&self) -> Result<Folder, EngineError> {
@@ -336,21 +350,4 @@ impl fmt::Debug for ServerBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         (f.debug_struct("ServerBuilder").field("node", &self.node)).finish_non_exhaustive()
     }
-}
-
-/// Starts the resolver of abandoned transactions, and the port for other regions.
-fn start_services(
-    node: &Node,
-    security: &Security,
-) -> Result<(Option<TransactionResolver>, Option<PeeringPort>), EngineError> {
-    let (layout, id, tls) = (node.layout(), node.id(), security.tls().cloned());
-    let region = security.region();
-    let port = region.map(|region| PeeringPort::open(region, layout, id, tls.clone()));
-    let port = port.transpose()?;
-    if let Some(port) = &port {
-        log::info!(target: TARGET, "other regions are served on {}", port.address());
-    }
-    let resolver = TransactionResolver::start_in_region(layout, id, tls, region);
-    let resolver = resolver.map_err(|source| EngineError::Start { core: 0, source })?;
-    Ok((resolver, port))
 }

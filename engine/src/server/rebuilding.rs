@@ -11,10 +11,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, channel};
-use std::task::Poll;
 use std::time::Duration;
 use std::{fs, io, thread};
 
@@ -35,8 +32,9 @@ use crate::client::Client;
 use crate::config::clock::SystemClock;
 use crate::config::origin::Origin;
 use crate::server::ledgers;
+use crate::service::background::thread::ServiceThread;
 use crate::service::gateway::with_sessions;
-use crate::service::moments::{Moments, NodeStore};
+use crate::service::moments::{Moments, NodeStore, block_on};
 use crate::telemetry::notices::TARGET;
 
 /// The folder in the data folder that has the files of a replay.
@@ -59,7 +57,8 @@ const LOOKS_UNWANTED: u32 = 30;
 /// The free bytes on the disk that a replay leaves to the node.
 const FREE_BYTES_MIN: u64 = 1 << 30;
 
-/// The time for which a node that stops lets the thread remove its files.
+/// The time for which a node that stops lets the thread remove its files. One step of a replay can take
+/// longer, and the next start then removes them.
 const STOP_PATIENCE: Duration = Duration::from_millis(500);
 
 /// Everything that the thread needs.
@@ -70,23 +69,6 @@ pub(super) struct Rebuilding {
     pub(super) previous_store: Option<String>,
     pub(super) origin: Option<Origin>,
     pub(super) accounts: Option<ChunkSource>,
-}
-
-/// A handle to the thread. Dropping it tells the thread to end.
-pub(super) struct RebuildThread {
-    stop: Arc<AtomicBool>,
-    thread: thread::Thread,
-    /// The thread drops the sender when it ends.
-    ended: Receiver<()>,
-}
-
-impl Drop for RebuildThread {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Release);
-        self.thread.unpark();
-        // One step of a replay can take long. The next start removes what the thread leaves.
-        let _ = self.ended.recv_timeout(STOP_PATIENCE);
-    }
 }
 
 /// Removes the files of a replay that was interrupted.
@@ -104,20 +86,8 @@ type Failure = Box<dyn std::error::Error>;
 struct EmptyStore(String);
 
 impl Rebuilding {
-    pub(super) fn start(self) -> io::Result<RebuildThread> {
-        let (stop, (running, ended)) = (Arc::<AtomicBool>::default(), channel());
-        let is_stopped = Arc::clone(&stop);
-        let builder = thread::Builder::new().name("rebuilding".to_owned());
-        let handle = builder.spawn(move || {
-            self.run(&is_stopped);
-            drop(running);
-        })?;
-        let thread = handle.thread().clone();
-        Ok(RebuildThread {
-            stop,
-            thread,
-            ended,
-        })
+    pub(super) fn start(self) -> io::Result<ServiceThread> {
+        ServiceThread::start("rebuilding", STOP_PATIENCE, move |stop| self.run(stop))
     }
 
     fn run(&self, stop: &AtomicBool) {
@@ -336,19 +306,8 @@ impl Watch<'_> {
         procedure: impl AsyncFnOnce(&Store) -> T,
     ) -> Result<T, Failure> {
         let store = runner.store();
-        let mut procedure = std::pin::pin!(procedure(&store));
-        loop {
-            self.check()?;
-            let (now, wall) = (SystemClock.now().0, SystemClock.wall());
-            runner.objects().objects().set_time(now, wall);
-            if let Poll::Ready(output) = runner.poll(procedure.as_mut(), now, wall) {
-                return Ok(output);
-            }
-            let rest = runner
-                .wake_at()
-                .map(|at| at.saturating_sub(SystemClock.now().0));
-            thread::park_timeout(Duration::from_nanos(rest.unwrap_or(SECOND).min(SECOND)));
-        }
+        let longest_wait = || self.check().map(|()| Duration::from_secs(1));
+        block_on(runner, procedure(&store), longest_wait)
     }
 
     fn check(&mut self) -> Result<(), Failure> {

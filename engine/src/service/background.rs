@@ -4,23 +4,26 @@
 //! connects it to sockets on one thread (`links`), and the simulator connects it to its own network.
 
 pub(crate) mod links;
+pub(crate) mod thread;
 
-use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Context, Waker};
 
-use backup::runner::{Port, Procedure};
 use bytes::Bytes;
+use foundation::executor::{Clock, LocalProcedure, Port, poll};
 use ledger::transaction::{Answer, Resolve};
 use net::request::{Consistency, ReplyHead, Status};
 use raft::caller::Caller;
 use raft::ids::Time;
+use shard::shard::unfinished::UNFINISHED;
 use transaction::regions::Regions;
 use transaction::routes::Routes;
 use transaction::{Ask, address};
-use zerocopy::IntoBytes;
+use zerocopy::little_endian::U64;
+use zerocopy::{FromBytes, IntoBytes};
 
 use crate::config::Layout;
 use crate::service::gateway::coordinator::calls::Outcome;
@@ -36,26 +39,20 @@ const SKIPPED_NS: u64 = 5_000_000_000;
 /// The pause after which the known leaders are no longer trusted.
 const STALE_NS: u64 = 250_000_000;
 
-/// The thing that a procedure waits for.
-enum Wait {
-    Call(Ask, Consistency),
-    Until(Time),
-}
-
 struct Shared {
     layout: Layout,
     place: usize,
-    now: Cell<Time>,
+    clock: Clock,
     map: RefCell<Option<Arc<Regions>>>,
     /// The time until which each cluster is skipped.
     skipped: RefCell<BTreeMap<u32, Time>>,
-    spawned: RefCell<Vec<Procedure<'static, ()>>>,
+    spawned: RefCell<Vec<LocalProcedure<'static, ()>>>,
 }
 
 /// A procedure's access to the groups, to other regions and to the time. Clones share one [`Runner`].
 #[derive(Clone)]
 pub(crate) struct Calls {
-    port: Port<Wait, Outcome>,
+    port: Port<(Ask, Consistency), Outcome>,
     shared: Rc<Shared>,
 }
 
@@ -79,12 +76,11 @@ impl Calls {
     }
 
     pub(crate) async fn pause(&self, nanoseconds: u64) {
-        self.pause_until(self.shared.now.get().plus(nanoseconds))
-            .await;
+        self.shared.clock.sleep(nanoseconds).await;
     }
 
     pub(crate) async fn pause_until(&self, time: Time) {
-        _ = self.port.ask(Wait::Until(time)).await;
+        self.shared.clock.sleep_until(time.0).await;
     }
 
     /// Sends a request to the leader of a local group. A timeout has the status `Unavailable`.
@@ -94,9 +90,7 @@ impl Calls {
             operation,
             body,
         };
-        self.port
-            .ask(Wait::Call(ask, Consistency::Linearizable))
-            .await
+        self.port.send((ask, Consistency::Linearizable)).await
     }
 
     /// Reads the own node's replica of a group.
@@ -106,7 +100,21 @@ impl Calls {
             operation,
             body,
         };
-        self.port.ask(Wait::Call(ask, Consistency::Local)).await
+        self.port.send((ask, Consistency::Local)).await
+    }
+
+    /// Returns the groups that have open transactions in the own node's replicas, each with its current
+    /// time. Cores that do not answer are left out.
+    pub(crate) async fn unfinished_groups(&self) -> Vec<(u64, u64)> {
+        let (layout, mut groups) = (self.layout(), Vec::new());
+        // Each core is addressed through its first group.
+        for group in (0..layout.cores).filter_map(|core| layout.groups_of(core).next()) {
+            let answer = self.read_local(group.0, UNFINISHED, Vec::new()).await;
+            let answer = answer.unwrap_or_default();
+            let pairs = <[[U64; 2]]>::ref_from_bytes(&answer).unwrap_or_default();
+            groups.extend(pairs.iter().map(|[group, time]| (group.get(), time.get())));
+        }
+        groups
     }
 
     /// Sends a request to another region. The answer is empty if the region gives none.
@@ -119,8 +127,8 @@ impl Calls {
             let count = ask.body.len() / size_of::<Resolve>();
             return Answer::default().as_bytes().repeat(count).into();
         }
-        let Shared { now, skipped, .. } = &*self.shared;
-        let is_skipped = skipped.borrow().get(&cluster) > Some(&now.get());
+        let Shared { clock, skipped, .. } = &*self.shared;
+        let is_skipped = skipped.borrow().get(&cluster) > Some(&Time(clock.now()));
         if is_skipped || map.of_cluster(cluster).is_none() {
             return Bytes::new();
         }
@@ -130,7 +138,7 @@ impl Calls {
         if answer.is_err() {
             skipped
                 .borrow_mut()
-                .insert(cluster, now.get().plus(SKIPPED_NS));
+                .insert(cluster, Time(clock.now()).plus(SKIPPED_NS));
         }
         answer.unwrap_or_default()
     }
@@ -141,11 +149,9 @@ pub struct Runner {
     pub(crate) coordinator: Coordinator,
     pub(crate) calls: Calls,
     caller: Option<Caller>,
-    procedures: Vec<Procedure<'static, ()>>,
+    procedures: Vec<LocalProcedure<'static, ()>>,
     /// The token of each open call by its id, with the time at which it was made and its deadline.
     open: BTreeMap<u64, (u64, Time, Time)>,
-    /// The end and the token of each pause.
-    pauses: BTreeSet<(Time, u64)>,
     effects: Vec<Effect>,
     swept_at: Time,
     answered_at: Time,
@@ -167,7 +173,7 @@ impl Runner {
         let shared = Shared {
             layout: layout.clone(),
             place,
-            now: Cell::default(),
+            clock: Clock::default(),
             map: RefCell::new(map.cloned()),
             skipped: RefCell::default(),
             spawned: RefCell::default(),
@@ -181,7 +187,6 @@ impl Runner {
             caller: None,
             procedures: Vec::new(),
             open: BTreeMap::new(),
-            pauses: BTreeSet::new(),
             effects: Vec::new(),
             swept_at: Time(0),
             answered_at: Time(0),
@@ -232,7 +237,7 @@ impl Runner {
     #[must_use]
     pub fn next_due(&self) -> Option<Time> {
         let sweep = (!self.open.is_empty()).then(|| self.swept_at.plus(SWEEP_NS));
-        let pause = self.pauses.first().map(|(end, _)| *end);
+        let pause = self.calls.shared.clock.wake_at().map(Time);
         let spawned = (!self.calls.shared.spawned.borrow().is_empty()).then_some(Time(0));
         [sweep, pause, spawned, self.coordinator.next_due()]
             .into_iter()
@@ -242,12 +247,12 @@ impl Runner {
 
     /// Runs the procedures as far as they get, and returns the requests to send.
     pub fn turn(&mut self, now: Time) -> Vec<Effect> {
-        self.calls.shared.now.set(now);
         while self.wake(now) {
-            let mut context = Context::from_waker(Waker::noop());
-            (self.procedures).retain_mut(|one| one.as_mut().poll(&mut context).is_pending());
-            while let Some((token, wait)) = self.calls.port.next_request() {
-                self.begin(token, wait, now);
+            let procedures = &mut self.procedures;
+            let all = async { procedures.retain_mut(|one| poll(one.as_mut()).is_pending()) };
+            _ = self.calls.shared.clock.poll(pin!(all), now.0);
+            while let Some((token, (ask, consistency))) = self.calls.port.next_request() {
+                self.begin(token, ask, consistency, now);
             }
         }
         self.coordinator.tick(false, now, &mut self.effects);
@@ -273,25 +278,14 @@ impl Runner {
                 self.calls.port.answer(token, outcome);
             }
         }
-        while let Some(&(_, token)) = self.pauses.first().filter(|(end, _)| *end <= now) {
-            self.pauses.pop_first();
-            self.calls.port.answer(token, Ok(Bytes::new()));
-            has_news = true;
-        }
+        has_news |= (self.calls.shared.clock.wake_at()).is_some_and(|end| end <= now.0);
         let spawned = self.calls.shared.spawned.take();
         has_news |= !spawned.is_empty();
         self.procedures.extend(spawned);
         has_news
     }
 
-    fn begin(&mut self, token: u64, wait: Wait, now: Time) {
-        let (ask, consistency) = match wait {
-            Wait::Until(end) => {
-                self.pauses.insert((end, token));
-                return;
-            }
-            Wait::Call(ask, consistency) => (ask, consistency),
-        };
+    fn begin(&mut self, token: u64, ask: Ask, consistency: Consistency, now: Time) {
         if now.since(self.answered_at) > STALE_NS {
             self.coordinator.forget_leaders();
         }

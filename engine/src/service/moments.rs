@@ -8,13 +8,13 @@ mod comparison;
 mod last;
 
 use std::cell::RefCell;
-use std::io;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::thread::{self, JoinHandle};
+use std::task::Poll;
 use std::time::Duration;
+use std::{io, thread};
 
 use backup::guard::Guard;
 use backup::identity::Expectation;
@@ -41,6 +41,7 @@ use crate::config::Layout;
 use crate::config::archive::ColdOptions;
 use crate::config::clock::SystemClock;
 use crate::network::tls::Tls;
+use crate::service::background::thread::ServiceThread;
 use crate::storage::keys::FolderKeys;
 use crate::telemetry::backup::BackupAge;
 use crate::telemetry::notices::TARGET;
@@ -90,41 +91,17 @@ pub(crate) struct Moments {
     pub(crate) age: BackupAge,
 }
 
-/// A handle to the thread. Dropping it waits until the thread has ended.
-pub(crate) struct MomentThread {
-    pub(crate) last: LastMoment,
-    stop: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
-}
-
-impl Drop for MomentThread {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Release);
-        if let Some(thread) = self.thread.take() {
-            thread.thread().unpark();
-            // The panic was already printed, and there is nothing to undo.
-            let _ = thread.join();
-        }
-    }
-}
-
 /// Requests to groups, and their answers, each with its token.
 type Requests = Vec<(u64, Ask)>;
 type Answers = Vec<(u64, Option<Bytes>)>;
 
 impl Moments {
-    pub(crate) fn start(self) -> io::Result<MomentThread> {
-        let (moments, stop) = (Arc::new(self), Arc::<AtomicBool>::default());
+    /// Starts the thread, which is awaited at a stop, and that of the last moment.
+    pub(crate) fn start(self) -> io::Result<(ServiceThread, LastMoment)> {
+        let moments = Arc::new(self);
         let last = LastMoment::start(Arc::clone(&moments))?;
-        let (is_stopped, builder) = (Arc::clone(&stop), thread::Builder::new());
-        let thread = builder
-            .name("moments".to_owned())
-            .spawn(move || moments.run(&is_stopped))?;
-        Ok(MomentThread {
-            last,
-            stop,
-            thread: Some(thread),
-        })
+        let thread = ServiceThread::start("moments", Duration::MAX, move |stop| moments.run(stop))?;
+        Ok((thread, last))
     }
 
     fn run(&self, stop: &AtomicBool) {
@@ -218,9 +195,7 @@ impl Moments {
             for (token, answer) in answers.try_iter().flatten() {
                 groups.answer(token, answer);
             }
-            let (now, wall) = (SystemClock.now().0, SystemClock.wall());
-            runner.objects().objects().set_time(now, wall);
-            let _pending = runner.poll(maker.as_mut(), now, wall);
+            let _pending = poll_now(&mut runner, maker.as_mut());
             let requests = Vec::from_iter(std::iter::from_fn(|| groups.next_request()));
             if !requests.is_empty() {
                 asks.send(requests).map_err(io::Error::other)?;
@@ -295,4 +270,28 @@ impl Moments {
             .spawn(serve)?;
         Ok((asks, answers))
     }
+}
+
+/// Runs a procedure on a store until it ends, or until `longest_wait` fails. That is called before each
+/// poll, and returns the time for which the thread may sleep after it.
+pub(crate) fn block_on<T, E>(
+    runner: &mut Runner<NodeStore>,
+    procedure: impl Future<Output = T>,
+    mut longest_wait: impl FnMut() -> Result<Duration, E>,
+) -> Result<T, E> {
+    let mut procedure = pin!(procedure);
+    loop {
+        let longest = longest_wait()?;
+        if let Poll::Ready(output) = poll_now(runner, procedure.as_mut()) {
+            return Ok(output);
+        }
+        let rest = (runner.wake_at().unwrap_or(u64::MAX)).saturating_sub(SystemClock.now().0);
+        thread::park_timeout(longest.min(Duration::from_nanos(rest)));
+    }
+}
+
+fn poll_now<F: Future>(runner: &mut Runner<NodeStore>, procedure: Pin<&mut F>) -> Poll<F::Output> {
+    let (now, wall) = (SystemClock.now().0, SystemClock.wall());
+    runner.objects().objects().set_time(now, wall);
+    runner.poll(procedure, now, wall)
 }

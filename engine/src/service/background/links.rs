@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mio::{Events, Poll, Registry, Token};
@@ -53,11 +54,29 @@ impl Links {
         self.poll.registry()
     }
 
-    /// Follows the peering ports of a map. The runner must have had the same maps.
-    pub(crate) fn reach(&mut self, runner: &mut Runner, abroad: &Abroad, now: Time) {
-        for upstream in self.upstreams.reach(abroad) {
-            self.lose(runner, upstream, now);
+    /// Serves a runner until `stop` is set. In a region, both follow the map that is in force.
+    pub(crate) fn run(
+        mut self,
+        mut runner: Runner,
+        mut remote: Option<Abroad>,
+        stop: &AtomicBool,
+    ) -> io::Result<()> {
+        let (mut now, mut is_first) = (SystemClock.now(), true);
+        while !stop.load(Ordering::Acquire) {
+            if let Some(remote) = &mut remote
+                && remote.refresh() | std::mem::take(&mut is_first)
+            {
+                runner.change_map(remote.map());
+                for upstream in self.upstreams.reach(remote) {
+                    self.lose(&mut runner, upstream, now);
+                }
+            }
+            let effects = runner.turn(now);
+            self.send(&mut runner, effects, now);
+            let due = runner.next_due();
+            now = self.wait(&mut runner, due)?;
         }
+        Ok(())
     }
 
     /// Waits until something arrives or the time is up, and gives the runner its answers. Returns the time.

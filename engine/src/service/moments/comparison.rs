@@ -3,15 +3,13 @@
 //! A copy of a store has the same identity, but does not get the new moments.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::Poll;
-use std::thread;
 use std::time::Duration;
 
 use backup::name;
 use cold::store::{StoreError, Task};
 use raft::ids::Time;
 
-use super::Moments;
+use super::{Moments, block_on};
 use crate::client::Client;
 use crate::config::clock::SystemClock;
 
@@ -66,14 +64,9 @@ impl Comparison {
 fn lacks(node: &Moments, time: u64, stop: &AtomicBool) -> Option<bool> {
     let (mut runner, name) = (node.open_store().ok()?, name::moment(time));
     let (store, end) = (runner.store(), SystemClock.now().plus(PATIENCE_NS));
-    let mut head = std::pin::pin!(store.perform(Task::Head { name }));
-    while SystemClock.now() < end && !stop.load(Ordering::Acquire) {
-        let (now, wall) = (SystemClock.now().0, SystemClock.wall());
-        runner.objects().objects().set_time(now, wall);
-        if let Poll::Ready(outcome) = runner.poll(head.as_mut(), now, wall) {
-            return Some(matches!(outcome, Err(StoreError::NotFound)));
-        }
-        thread::park_timeout(Duration::from_millis(20));
-    }
-    None
+    let outcome = block_on(&mut runner, store.perform(Task::Head { name }), || {
+        let goes_on = SystemClock.now() < end && !stop.load(Ordering::Acquire);
+        goes_on.then_some(Duration::from_millis(20)).ok_or(())
+    });
+    Some(matches!(outcome.ok()?, Err(StoreError::NotFound)))
 }

@@ -5,19 +5,14 @@
 //! [`STOP_PATIENCE`] has passed. The node asks for that moment with a mark in group 0, because the
 //! maker may be on any node.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
-use std::task::Poll;
 use std::time::Duration;
 use std::{io, thread};
 
 use backup::catalog::newest_moment;
-use backup::guard::Guard;
 use backup::moment::StoredMoment;
 use backup::runner::Runner;
-use cold::kinds::Enforced;
-use cold::store::ObjectStore;
 use ledger::instruction::operation::{CLOSE_TIME, GET_MARKS, MARK_MOMENT};
 use ledger::mark::{Marked, Marks};
 use net::tls::fault::Date;
@@ -25,7 +20,7 @@ use raft::levels::BACKUP_LEVEL;
 use transaction::Ask;
 use zerocopy::FromBytes;
 
-use super::Moments;
+use super::{Moments, NodeStore, block_on};
 use crate::client::Client;
 use crate::config::clock::SystemClock;
 use crate::runtime::core::Stopper;
@@ -176,27 +171,22 @@ impl Moments {
     /// It gives up at the monotonic time `until`.
     fn later_moment(
         &self,
-        runner: &mut Runner<Enforced<Guard<impl ObjectStore>>>,
+        runner: &mut Runner<NodeStore>,
         known: Option<u64>,
         until: u64,
     ) -> Option<StoredMoment> {
         let store = runner.store().with_attempts(1);
-        let mut search = pin!(async {
+        let search = async {
             let newest = newest_moment(&store, u64::MAX).await.ok()?;
             let time = newest.filter(|_| newest > known)?;
             let moment = StoredMoment::get(&store, time).await.ok()?;
             (moment.source().cluster == self.layout.cluster).then_some(moment)
+        };
+        let found = block_on(runner, search, || {
+            let left = until.checked_sub(SystemClock.now().0).ok_or(());
+            left.map(|left| PAUSE.min(Duration::from_nanos(left)))
         });
-        loop {
-            let now = SystemClock.now().0;
-            let wall = SystemClock.wall();
-            runner.objects().objects().set_time(now, wall);
-            if let Poll::Ready(found) = runner.poll(search.as_mut(), now, wall) {
-                return found;
-            }
-            let left = Duration::from_nanos(until.checked_sub(now)?);
-            thread::park_timeout(left.min(PAUSE));
-        }
+        found.ok()?
     }
 }
 

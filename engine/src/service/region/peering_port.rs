@@ -24,14 +24,13 @@ mod vote_senders;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use bytes::Bytes;
 use ledger::instruction::operation;
+use mio::Interest;
 use mio::unix::SourceFd;
-use mio::{Interest, Waker};
 use net::checksum::crc;
 use net::config::TransportConfig;
 use net::frame::{Codec, Kind};
@@ -49,6 +48,7 @@ use crate::network::tls::Tls;
 use crate::runtime::driver::listen;
 use crate::service::background::Runner;
 use crate::service::background::links::{Links, OTHER_SOURCE};
+use crate::service::background::thread::ServiceThread;
 use crate::service::region::Region;
 use crate::service::region::peering_port::service::{Output, PeeringService};
 use crate::service::region::peering_port::vote_senders::VoteSenders;
@@ -70,9 +70,7 @@ fn allows(holder: &Holder, operation: u8) -> bool {
 /// A peering port that is open. Dropping it closes it.
 #[derive(Debug)]
 pub struct PeeringPort {
-    stop: Arc<AtomicBool>,
-    waker: Arc<Waker>,
-    thread: Option<JoinHandle<()>>,
+    pub(crate) thread: ServiceThread,
     address: SocketAddr,
 }
 
@@ -104,9 +102,7 @@ impl PeeringPort {
         let links = Links::new(layout, tls).map_err(failed)?;
         let place = layout.nodes.iter().position(|known| known.id == node.0);
         let (layout, region) = (layout.clone(), region.refreshed());
-        let stop = Arc::<AtomicBool>::default();
-        let is_stopped = Arc::clone(&stop);
-        let serve = move || {
+        let serve = move |stop: &AtomicBool| {
             let place = place.expect("the node has an address");
             let runner = Runner::new(&layout, place, Some(region.map()), 0);
             let mut port = Port {
@@ -118,35 +114,19 @@ impl PeeringPort {
                 vote_senders: VoteSenders::default(),
                 told_at: None,
             };
-            if let Err(error) = port.run(&is_stopped) {
+            if let Err(error) = port.run(stop) {
                 log::error!("the peering port cannot wait for other regions: {error}");
             }
         };
-        let thread = thread::Builder::new().name("peering".to_owned());
-        Ok(Self {
-            stop,
-            waker,
-            thread: Some(thread.spawn(serve).map_err(failed)?),
-            address,
-        })
+        let thread = ServiceThread::start("peering", Duration::MAX, serve);
+        let thread = thread.map_err(failed)?.woken_by(waker);
+        Ok(Self { thread, address })
     }
 
     /// Returns the address on which the port listens.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
-    }
-}
-
-impl Drop for PeeringPort {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Release);
-        // Waking fails only if the kernel's counter is full, and then the thread wakes anyway.
-        let _ = self.waker.wake();
-        if let Some(thread) = self.thread.take() {
-            // The thread has already reported its panic.
-            let _ = thread.join();
-        }
     }
 }
 

@@ -20,7 +20,6 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use crate::service::background::Calls;
 use crate::service::region::{Region, Source, name_of};
-use crate::service::resolver::rounds::unfinished;
 use crate::telemetry::trouble::Trouble;
 
 /// The pause between two rounds.
@@ -86,7 +85,7 @@ pub(crate) async fn check(calls: Calls, report: Rc<dyn Fn(Finding)>) {
 /// node's replicas for at least `age_ns`.
 async fn open_payments(calls: &Calls, age_ns: u64) -> Vec<(u32, u64)> {
     let mut all = Vec::new();
-    for (group, time) in unfinished(calls).await {
+    for (group, time) in calls.unfinished_groups().await {
         let filter = OpenFilter {
             before: time.saturating_add(1).saturating_sub(age_ns).into(),
             limit: LISTED_MAX.into(),

@@ -29,7 +29,7 @@ impl Services {
     pub(super) fn new(layout: &Layout, place: usize, map: Option<&Arc<Regions>>) -> Self {
         let runner = |number: u64| Runner::new(layout, place, map, number << RUNNER_SHIFT);
         let mut resolver = runner(1);
-        resolver.resolve();
+        resolver.spawn_node_services();
         Self {
             resolver,
             officers: runner(2),

@@ -1,4 +1,12 @@
-//! The procedures that end abandoned transactions, and that carry new versions of the rules to all groups.
+//! The transaction resolver, which completes cross-group transactions whose coordinator has
+//! disappeared.
+//!
+//! - It polls this node's cores for groups with open transactions, and contacts other nodes only if
+//!   there are any.
+//! - A group's preferred leader acts first, and each further node waits a little longer. It is
+//!   harmless if two nodes resolve the same transaction.
+//! - For a cross-region transaction, it gets the outcome from the originating region or from the
+//!   decision cluster.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -8,12 +16,8 @@ use backup::runner::InOrder;
 use bytes::Bytes;
 use ledger::instruction::operation;
 use raft::ids::{GroupId, NodeId};
-use shard::shard::unfinished::UNFINISHED;
 use transaction::resolver::{Home, PATIENCE_NS, Resolver};
-use transaction::versions::VersionCarrier;
 use transaction::{Ask, address};
-use zerocopy::FromBytes;
-use zerocopy::little_endian::U64;
 
 use crate::service::background::Calls;
 
@@ -23,28 +27,12 @@ const EVERY_NS: u64 = 500_000_000;
 /// The number of one group's requests that are in flight.
 const ASKS_AT_ONCE: usize = 64;
 
-/// Returns the groups that have open transactions, each with its current time. Cores that do not
-/// answer are left out.
-pub(crate) async fn unfinished(calls: &Calls) -> Vec<(u64, u64)> {
-    let (layout, mut groups) = (calls.layout(), Vec::new());
-    // Each core is addressed through its first group.
-    for group in (0..layout.cores).filter_map(|core| layout.groups_of(core).next()) {
-        let answer = calls
-            .read_local(group.0, UNFINISHED, Vec::new())
-            .await
-            .unwrap_or_default();
-        let pairs = <[[U64; 2]]>::ref_from_bytes(&answer).unwrap_or_default();
-        groups.extend(pairs.iter().map(|[group, time]| (group.get(), time.get())));
-    }
-    groups
-}
-
 /// Keeps beginning a round for each group that has open transactions. The groups do not wait for each other.
 pub(super) async fn resolve(calls: Calls) {
     // The transaction number at which each group's next round begins, or `None` during a round.
     let next = Rc::new(RefCell::new(BTreeMap::<u64, Option<u128>>::new()));
     loop {
-        for (group, time) in unfinished(&calls).await {
+        for (group, time) in calls.unfinished_groups().await {
             let Some(from) = next.borrow_mut().insert(group, None).unwrap_or(Some(0)) else {
                 continue;
             };
@@ -97,21 +85,5 @@ async fn send(calls: &Calls, ask: Ask) -> Option<Bytes> {
         }
         _ if is_here => calls.request(group, ask.operation, ask.body).await.ok(),
         _ => Some(calls.ask_region(&ask).await),
-    }
-}
-
-/// Keeps carrying the newest version of the rules from group 0 to the others.
-pub(super) async fn carry_versions(calls: Calls) {
-    let mut carrier = VersionCarrier::new(calls.layout().groups);
-    loop {
-        let first = carrier.begin();
-        let mut answer = calls.read_local(0, first.operation, first.body).await;
-        while let Some(ask) = answer
-            .ok()
-            .and_then(|answer| carrier.answered(&answer).ok()?)
-        {
-            answer = calls.request(ask.group, ask.operation, ask.body).await;
-        }
-        calls.pause(EVERY_NS).await;
     }
 }

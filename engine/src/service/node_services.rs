@@ -1,0 +1,119 @@
+//! The list of background services that a node runs for its ledgers' groups and for its region.
+//!
+//! ```text
+//! service            thread          runs if the cluster
+//! transactions       transactions    has several groups, or is a region
+//! rules              transactions    has several groups
+//! region::watch      transactions    is a region
+//! region::map_file   region-map      is a region
+//! region::survey     region-survey   is a region
+//! ```
+//!
+//! The first three are procedures, which the simulator runs too. None of the threads is awaited at a stop,
+//! because they have no durable state.
+
+mod rules;
+mod transactions;
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::sync_channel;
+use std::time::Duration;
+use std::{io, thread};
+
+use mio::Waker;
+use raft::caller::Caller;
+use raft::ids::NodeId;
+
+use crate::config::Layout;
+use crate::network::tls::Tls;
+use crate::service::background::Runner;
+use crate::service::background::links::{Links, OTHER_SOURCE};
+use crate::service::background::thread::ServiceThread;
+use crate::service::region::Region;
+use crate::service::region::abroad::Abroad;
+use crate::service::region::map_file::MapFile;
+use crate::service::region::survey::Survey;
+use crate::service::region::watch::{self, Finding};
+
+/// The pause between two rounds of a region's survey.
+const SURVEY_EVERY: Duration = Duration::from_secs(1);
+
+/// Starts the services that this node needs. `tls` holds its certificates for the cores.
+pub(crate) fn start(
+    layout: &Layout,
+    node: NodeId,
+    tls: Option<Tls>,
+    region: Option<&Region>,
+) -> io::Result<Vec<ServiceThread>> {
+    let mut threads = Vec::new();
+    let index = layout.nodes.iter().position(|known| known.id == node.0);
+    let Some(index) = index.filter(|_| layout.groups > 1 || region.is_some()) else {
+        return Ok(threads);
+    };
+    let (region, (counted, counts)) = (region.map(Region::refreshed), sync_channel(0));
+    if let Some(region) = &region {
+        let mut survey = Survey::new(region, layout, node);
+        threads.push(ServiceThread::start(
+            "region-survey",
+            Duration::ZERO,
+            move |stop| {
+                while !stop.load(Ordering::Acquire) {
+                    survey.round();
+                    thread::park_timeout(SURVEY_EVERY);
+                }
+            },
+        )?);
+        // A new map must not strand an open payment, so the file is read directly after each count.
+        let mut file = MapFile::new(region, layout, node);
+        threads.push(ServiceThread::start(
+            "region-map",
+            Duration::ZERO,
+            move |_| {
+                counts.iter().for_each(|()| file.look());
+            },
+        )?);
+    }
+    let (layout, links) = (layout.clone(), Links::new(layout, tls)?);
+    let waker = Arc::new(Waker::new(links.registry(), OTHER_SOURCE)?);
+    let procedures = ServiceThread::start("transactions", Duration::ZERO, move |stop| {
+        let mut runner = Runner::new(&layout, index, region.as_ref().map(Region::map), 0);
+        let remote = (region.as_ref()).and_then(|region| Abroad::new(region, &layout).ok());
+        runner.spawn_reporting(move |finding| {
+            region.iter().for_each(|region| finding.publish(region));
+            if matches!(finding, Finding::OpenPayments(_)) {
+                _ = counted.try_send(());
+            }
+        });
+        if let Err(error) = links.run(runner, remote, stop) {
+            log::error!("the transaction resolver cannot wait for its connections: {error}");
+        }
+    })?;
+    threads.push(procedures.woken_by(waker));
+    Ok(threads)
+}
+
+impl Runner {
+    /// Starts the procedures of a node's services. The findings of the region's watch are dropped.
+    pub fn spawn_node_services(&mut self) {
+        self.spawn_reporting(drop);
+    }
+
+    fn spawn_reporting(&mut self, report: impl Fn(Finding) + 'static) {
+        self.act_for(Caller::RESOLVER);
+        let calls = &self.calls;
+        let (has_groups, is_region) = (calls.layout().groups > 1, calls.map().is_some());
+        if has_groups || is_region {
+            calls.spawn(transactions::resolve(calls.clone()));
+        }
+        if has_groups {
+            calls.spawn(rules::carry_versions(calls.clone()));
+        }
+        if is_region {
+            let report = Rc::new(report);
+            calls.spawn(watch::count(calls.clone(), report.clone()));
+            calls.spawn(watch::check(calls.clone(), report));
+        }
+    }
+}

@@ -1,0 +1,23 @@
+//! The procedure that carries the newest version of the rules from group 0 to the other groups.
+
+use transaction::versions::VersionCarrier;
+
+use crate::service::background::Calls;
+
+/// The pause between two rounds.
+const EVERY_NS: u64 = 500_000_000;
+
+pub(super) async fn carry_versions(calls: Calls) {
+    let mut carrier = VersionCarrier::new(calls.layout().groups);
+    loop {
+        let first = carrier.begin();
+        let mut answer = calls.read_local(0, first.operation, first.body).await;
+        while let Some(ask) = answer
+            .ok()
+            .and_then(|answer| carrier.answered(&answer).ok()?)
+        {
+            answer = calls.request(ask.group, ask.operation, ask.body).await;
+        }
+        calls.pause(EVERY_NS).await;
+    }
+}
