@@ -7,7 +7,7 @@
 //! beside the worst reads, `exchanges` measures chains over two groups,
 //! `world` runs regions with realistic delays between them, `drill`
 //! restores clusters from their backup, and `faults` injects failures. All of them start their
-//! nodes with the same launcher.
+//! nodes with the same testbed.
 #![forbid(unsafe_code)]
 
 mod access;
@@ -38,12 +38,10 @@ pub mod hlog;
 mod honesty;
 pub mod host;
 mod inquiry;
-mod launcher;
 mod line;
 mod load;
 pub mod options;
 mod payments;
-mod ports;
 pub mod program;
 pub mod progress;
 mod proof;
@@ -68,6 +66,8 @@ pub mod sweep;
 mod tally;
 pub mod target;
 mod task;
+#[doc(hidden)]
+pub mod testbed;
 pub mod text;
 pub mod ticker;
 pub mod trend;
@@ -85,3 +85,8 @@ pub use options::Options;
 pub use progress::Progress;
 pub use report::Report;
 pub use run::{Extras, run, run_against, run_in_detail, run_secured, run_with, run_with_extras};
+use testbed as ports;
+
+mod launcher {
+    pub(crate) use crate::testbed::{Cluster as Nodes, *};
+}

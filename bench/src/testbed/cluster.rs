@@ -1,15 +1,17 @@
-//! The launcher that formats, starts, signals and stops the node processes of every benchmark.
+//! One cluster whose nodes are processes on this machine.
 //!
 //! - A node is identified by its index, which counts from 0. Its id is one higher.
-//! - The launcher ends only processes that it has started. Dropping it kills them all, and then
+//! - A cluster ends only processes that it has started. Dropping it kills them all, and then
 //!   removes its temporary folder.
 
+use super::ports::{free_address, free_ports, loopback};
+use super::process::{Process, failed, output, prepare, report_of};
+use super::wait::{PERIOD, poll};
 use crate::clock::Clock;
 use crate::control::{Control, Question};
 use crate::error::BenchError;
 use crate::host::Disk;
 use crate::options::Options;
-use crate::ports::{free_ports, loopback};
 use crate::progress::Phase;
 use crate::relay::Links;
 use crate::target::{Node, Target};
@@ -21,41 +23,52 @@ use rustix::event::{PollFd, PollFlags};
 use rustix::process::{Pid, PidfdFlags, Signal};
 use serde_json::Value;
 use std::ffi::{OsStr, OsString};
-use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
 use tempfile::TempDir;
 use zerocopy::IntoBytes;
 
-/// The number of bytes at the end of a process's stderr that an error quotes.
-const STDERR_MAX: u64 = 4096;
 /// The time that a process has to exit after SIGTERM before it is killed, in nanoseconds.
 const STOP_TIMEOUT_NS: u64 = 5_000_000_000;
 /// The time that a core has to answer a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The addresses that are set aside for a node's other ports. The node listens on one only if it is
+/// started with the flag for that port.
+#[derive(Clone, Copy, Debug)]
+pub struct Ports {
+    pub gateway: SocketAddr,
+    pub admin: SocketAddr,
+    pub peering: SocketAddr,
+    pub http: SocketAddr,
+}
+
 /// The nodes of one cluster on this machine.
 #[derive(Debug)]
-pub(crate) struct Nodes {
+pub struct Cluster {
     // The processes come first, so that they are killed before their links and folder are dropped.
     processes: Vec<Option<Process>>,
     /// The relays between the nodes. There are none unless `link` was called.
     pub(crate) links: Links,
     folder: TempDir,
-    pub(crate) target: Target,
+    pub target: Target,
+    /// The other ports of each node.
+    pub ports: Vec<Ports>,
+    /// The flags that every node gets whenever it is started.
+    pub flags: Vec<String>,
     /// The `quorate` binary.
-    pub(crate) program: PathBuf,
+    pub program: PathBuf,
     /// True if the nodes must not take settings from this process's environment.
-    pub(crate) ignores_variables: bool,
-    options: Options,
+    pub ignores_variables: bool,
+    /// The options, of which those that concern `quorate format` and `quorate start` are used.
+    pub options: Options,
 }
 
-impl Nodes {
+impl Cluster {
     /// Makes an empty folder and chooses addresses for `options.replicas` nodes.
-    pub(crate) fn new(options: &Options, cluster: u64) -> Result<Self, BenchError> {
+    pub fn new(options: &Options, cluster: u64) -> Result<Self, BenchError> {
         let program = options.program.clone();
         let program = program.map_or_else(std::env::current_exe, Ok);
         let mut nodes = Self {
@@ -68,6 +81,8 @@ impl Nodes {
                 cores: options.cores,
                 groups: options.groups,
             },
+            ports: Vec::new(),
+            flags: Vec::new(),
             program: program.map_err(BenchError::io("finding the path of this binary"))?,
             ignores_variables: false,
             options: options.clone(),
@@ -78,21 +93,24 @@ impl Nodes {
         Ok(nodes)
     }
 
-    /// Chooses an address for one more node, and returns that address.
-    pub(crate) fn add(&mut self) -> Result<SocketAddr, BenchError> {
+    /// Chooses addresses for one more node, and returns that of its first core.
+    pub fn add(&mut self) -> Result<SocketAddr, BenchError> {
         let (port, _) = free_ports(self.target.cores)?;
         let (id, base) = (self.count() as u32 + 1, loopback(port));
         let pid = None;
         self.target.nodes.push(Node { id, base, pid });
+        self.ports.push(Ports {
+            gateway: free_address()?,
+            admin: free_address()?,
+            peering: free_address()?,
+            http: free_address()?,
+        });
         self.processes.push(None);
         Ok(base)
     }
 
     /// Puts a relay between every two nodes. It must be called before the nodes are formatted.
-    pub(crate) fn link(
-        &mut self,
-        round_trip_ms: impl Fn(usize, usize) -> f64,
-    ) -> Result<(), BenchError> {
+    pub fn link(&mut self, round_trip_ms: impl Fn(usize, usize) -> f64) -> Result<(), BenchError> {
         for from in 0..self.count() {
             for to in (0..self.count()).filter(|&to| to != from) {
                 let (base, delay) = (self.target.nodes[to].base, round_trip_ms(from, to));
@@ -103,37 +121,52 @@ impl Nodes {
     }
 
     /// Returns the number of nodes, running or not.
-    pub(crate) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         self.processes.len()
     }
 
     /// Lists the indexes of the running nodes.
-    pub(crate) fn running(&self) -> impl Iterator<Item = usize> {
+    pub fn running(&self) -> impl Iterator<Item = usize> {
         (0..self.count()).filter(|&node| self.processes[node].is_some())
     }
 
     /// Returns the id of the node with this index.
-    pub(crate) fn id(&self, node: usize) -> u32 {
+    pub fn id(&self, node: usize) -> u32 {
         self.target.nodes[node].id
     }
 
+    /// Returns the address of a node's first core.
+    pub fn address(&self, node: usize) -> SocketAddr {
+        self.target.nodes[node].base
+    }
+
+    /// Lists the addresses of the first cores of all nodes.
+    pub fn addresses(&self) -> Vec<SocketAddr> {
+        self.target.nodes.iter().map(|node| node.base).collect()
+    }
+
+    /// Returns the file to which a node has written its stderr since its last start.
+    pub fn log_of(&self, node: usize) -> PathBuf {
+        self.folder_of(node).with_extension("stderr")
+    }
+
     /// Returns the data folder of a node.
-    pub(crate) fn folder_of(&self, node: usize) -> PathBuf {
+    pub fn folder_of(&self, node: usize) -> PathBuf {
         self.folder().join(format!("node-{}", self.id(node)))
     }
 
     /// Returns the folder that holds the data folders and the stderr files of all nodes.
-    pub(crate) fn folder(&self) -> &Path {
+    pub fn folder(&self) -> &Path {
         self.folder.path()
     }
 
     /// Keeps the folder when the nodes are dropped, so that a failure can be examined.
-    pub(crate) fn keep(&mut self) {
+    pub fn keep(&mut self) {
         self.folder.disable_cleanup(true);
     }
 
     /// Returns a command that runs the `quorate` binary, without arguments yet.
-    pub(crate) fn command(&self) -> Command {
+    pub fn command(&self) -> Command {
         let mut command = Command::new(&self.program);
         let is_setting = |name: &OsString| name.as_encoded_bytes().starts_with(b"QUORATE_");
         let names = std::env::vars_os().map(|(name, _)| name);
@@ -143,8 +176,19 @@ impl Nodes {
         command
     }
 
+    /// Returns a command with these arguments that is addressed to all nodes of the cluster.
+    pub fn remote_command(&self, words: &[&str]) -> Command {
+        let addresses = Vec::from_iter(self.addresses().iter().map(SocketAddr::to_string));
+        let mut command = self.command();
+        command
+            .args(words)
+            .args(["--addresses", &addresses.join(",")]);
+        command.args(["--cluster", &self.target.cluster.to_string()]);
+        command
+    }
+
     /// Returns the layout with which a client reaches the nodes directly.
-    pub(crate) fn layout(&self) -> Layout {
+    pub fn layout(&self) -> Layout {
         self.target.layout()
     }
 
@@ -170,7 +214,7 @@ impl Nodes {
     }
 
     /// Runs `quorate format` for a node, with further flags. Its folder must be empty or missing.
-    pub(crate) fn format(&self, node: usize, flags: &[&str]) -> Result<(), BenchError> {
+    pub fn format(&self, node: usize, flags: &[&str]) -> Result<(), BenchError> {
         let (mut command, options) = (self.founding("format", node), &self.options);
         let numbers = [
             ("--groups", Some(options.groups.into())),
@@ -186,9 +230,25 @@ impl Nodes {
         prepare(command.args(flags), self.id(node))
     }
 
+    /// Formats all nodes. That can take seconds, during which no other run can take their ports.
+    pub fn format_all(&self, flags: &[&str]) -> Result<(), BenchError> {
+        let cores = |node| (0..self.target.cores).map(move |core| self.target.address(node, core));
+        let _reserved = Vec::from_iter((0..self.count()).flat_map(cores).map(TcpListener::bind));
+        (0..self.count()).try_for_each(|node| self.format(node, flags))
+    }
+
+    /// Removes the data folder of a stopped node, as if its disk were lost.
+    pub fn wipe(&self, node: usize) -> Result<(), BenchError> {
+        let folder = self.folder_of(node);
+        match folder.exists() {
+            true => std::fs::remove_dir_all(&folder).map_err(BenchError::file("removing", &folder)),
+            false => Ok(()),
+        }
+    }
+
     /// Runs `quorate restore` for all nodes at once, as their machines would, and returns the time
     /// that each has restored. Without a `time` they restore the newest moment.
-    pub(crate) fn restore(
+    pub fn restore(
         &self,
         from: &str,
         time: Option<u64>,
@@ -212,56 +272,63 @@ impl Nodes {
     }
 
     /// Makes the certificates of regions with these names, in the subfolder `tls` of `folder`.
-    pub(crate) fn certify_regions(&self, names: &[&str], folder: &Path) -> Result<(), BenchError> {
-        let mut command = self.command();
-        command.args(["cert", "new", "--domain=bank.example"]);
-        command.args(["--regions", &names.join(","), "--out"]);
-        prepare(command.arg(folder.join("tls")), 0)
+    pub fn certify_regions(&self, names: &[&str], folder: &Path) -> Result<(), BenchError> {
+        super::regions::certify(self.command(), names, folder)
     }
 
     /// Runs `quorate start` for a node, with further flags.
-    pub(crate) fn start(&mut self, node: usize, flags: &[&str]) -> Result<(), BenchError> {
+    pub fn start(&mut self, node: usize, flags: &[&str]) -> Result<(), BenchError> {
         self.start_as(self.command(), node, flags)
+    }
+
+    /// Starts all nodes, with further flags.
+    pub fn start_all(&mut self, flags: &[&str]) -> Result<(), BenchError> {
+        (0..self.count()).try_for_each(|node| self.start(node, flags))
     }
 
     /// Starts a node through `command`, which may be another version of the binary or a wrapper
     /// that sets a resource limit. If the node is running, it is killed first.
-    pub(crate) fn start_as(
+    pub fn start_as(
         &mut self,
         mut command: Command,
         node: usize,
         flags: &[impl AsRef<OsStr>],
     ) -> Result<(), BenchError> {
-        self.processes[node] = None;
         let (folder, reserve) = (self.folder_of(node), self.options.reserve.unwrap_or(0));
         command.args(["start", "--data"]).arg(&folder);
         command.args(["--io", self.options.io.as_str()]);
         command.args(["--reserve-transfers", &reserve.to_string()]);
-        command.args(flags).env("QUORATE_ADMIN", "none");
-        let process = Process::spawn(&mut command, folder.with_extension("stderr"))?;
+        command.args(&self.flags).args(flags);
+        self.spawn(command.env("QUORATE_ADMIN", "none"), node)
+    }
+
+    /// Runs a complete command as the process of a node. If the node is running, it is killed first.
+    pub fn spawn(&mut self, command: &mut Command, node: usize) -> Result<(), BenchError> {
+        self.processes[node] = None;
+        let process = Process::spawn(command, self.log_of(node))?;
         self.target.nodes[node].pid = Some(process.child.id());
         self.processes[node] = Some(process);
         Ok(())
     }
 
     /// Returns the process id of a node, which must be running.
-    pub(crate) fn pid(&self, node: usize) -> Pid {
+    pub fn pid(&self, node: usize) -> Pid {
         Pid::from_child(&self.processes[node].as_ref().expect("it runs").child)
     }
 
     /// Sends a signal to a node, which must be running.
-    pub(crate) fn signal(&self, node: usize, signal: Signal) -> Result<(), BenchError> {
+    pub fn signal(&self, node: usize, signal: Signal) -> Result<(), BenchError> {
         let sent = rustix::process::kill_process(self.pid(node), signal);
         sent.map_err(|errno| BenchError::io("sending a signal")(errno.into()))
     }
 
     /// Kills running or paused nodes at the same moment, and waits until they have exited.
-    pub(crate) fn kill(&mut self, nodes: &[usize]) -> Result<(), BenchError> {
+    pub fn kill(&mut self, nodes: &[usize]) -> Result<(), BenchError> {
         self.end(nodes, Signal::KILL)
     }
 
     /// Stops nodes with SIGTERM, as an operator does, and waits until they have exited.
-    pub(crate) fn stop(&mut self, nodes: &[usize]) -> Result<(), BenchError> {
+    pub fn stop(&mut self, nodes: &[usize]) -> Result<(), BenchError> {
         self.end(nodes, Signal::TERM)
     }
 
@@ -281,21 +348,28 @@ impl Nodes {
         Ok(())
     }
 
+    /// Waits without a timeout until a running node has exited, and returns its exit status.
+    pub fn wait(&mut self, node: usize) -> Result<ExitStatus, BenchError> {
+        let mut process = self.processes[node].take().expect("it runs");
+        let status = process.child.wait();
+        status.map_err(BenchError::io("waiting for a node"))
+    }
+
     /// Stops all running nodes and removes the folder.
-    pub(crate) fn close(mut self) -> Result<(), BenchError> {
+    pub fn close(mut self) -> Result<(), BenchError> {
         self.stop(&self.running().collect::<Vec<_>>())?;
         let failed = BenchError::file("removing", self.folder());
         self.folder.close().map_err(failed)
     }
 
     /// Returns true if a node has exited by itself. From then on it counts as stopped.
-    pub(crate) fn has_ended(&mut self, node: usize) -> bool {
+    pub fn has_ended(&mut self, node: usize) -> bool {
         let has_ended = |process: &mut Process| !matches!(process.child.try_wait(), Ok(None));
         self.processes[node].take_if(has_ended).is_some()
     }
 
     /// Returns an error if a node that should be running has exited.
-    pub(crate) fn check(&mut self, during: Phase) -> Result<(), BenchError> {
+    pub fn check(&mut self, during: Phase) -> Result<(), BenchError> {
         for (node, process) in (1..).zip(&mut self.processes) {
             let Some(process) = process else { continue };
             let exited = process.child.try_wait();
@@ -311,14 +385,28 @@ impl Nodes {
         Ok(())
     }
 
+    /// Polls `look` until it finds something, and fails if a node exits meanwhile. `wanted`
+    /// describes that for the error of a timeout.
+    pub fn until<T>(
+        &mut self,
+        wanted: &str,
+        timeout: Duration,
+        mut look: impl FnMut(&mut Self) -> Option<T>,
+    ) -> Result<T, BenchError> {
+        poll(timeout, PERIOD, || match look(self) {
+            Some(found) => Ok(Ok(found)),
+            None => self.check(Phase::Load).map(|()| Err(wanted.to_owned())),
+        })
+    }
+
     /// Returns the end of a node's stderr, or nothing if the node is not running.
-    pub(crate) fn stderr_of(&self, node: usize) -> String {
+    pub fn stderr_of(&self, node: usize) -> String {
         let process = self.processes[node].as_ref();
         process.map(Process::stderr).unwrap_or_default()
     }
 
     /// Returns the end of the stderr of every running node that has written something.
-    pub(crate) fn stderr(&self) -> String {
+    pub fn stderr(&self) -> String {
         let texts = (0..self.count()).filter_map(|node| {
             let (id, text) = (self.id(node), self.stderr_of(node));
             (!text.is_empty()).then(|| format!("node {id}:\n{text}\n"))
@@ -327,7 +415,7 @@ impl Nodes {
     }
 
     /// Returns the status of each core of a node that has groups, or `None` unless all answer.
-    pub(crate) fn status(&self, node: usize) -> Option<Vec<Value>> {
+    pub fn status(&self, node: usize) -> Option<Vec<Value>> {
         let cores = 0..self.target.cores.min(self.target.groups);
         let status = |core| {
             let control = Control::connect_within(&self.target, node, core, STATUS_TIMEOUT);
@@ -338,7 +426,7 @@ impl Nodes {
     }
 
     /// Returns the status of each group on a node, or `None` until the node reports all of them.
-    pub(crate) fn groups(&self, node: usize) -> Option<Vec<Value>> {
+    pub fn groups(&self, node: usize) -> Option<Vec<Value>> {
         let cores = self.status(node)?;
         let all = cores.iter().filter_map(|core| core["groups"].as_array());
         let find = |id| all.clone().flatten().find(|group| group["group"] == id);
@@ -347,14 +435,14 @@ impl Nodes {
     }
 
     /// Returns whether a node says that it leads a group.
-    pub(crate) fn leads(&self, node: usize) -> bool {
+    pub fn leads(&self, node: usize) -> bool {
         let groups = self.groups(node);
         groups.is_some_and(|groups| groups.iter().any(|group| group["role"] == "leader"))
     }
 
     /// Returns whether the leader of every group confirms that it has no open transaction. Balances
     /// cannot show that, because an open chain changes none.
-    pub(crate) fn have_ended_all_chains(&self) -> bool {
+    pub fn have_ended_all_chains(&self) -> bool {
         let filter = OpenFilter {
             before: u64::MAX.into(),
             limit: 1.into(),
@@ -378,94 +466,20 @@ impl Nodes {
     }
 
     /// Runs the binary with these arguments, and returns its stdout followed by its stderr.
-    pub(crate) fn run(&self, arguments: &[&str]) -> Result<String, BenchError> {
+    pub fn run(&self, arguments: &[&str]) -> Result<String, BenchError> {
         let output = output(self.command().args(arguments))?;
         Ok(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
     }
 }
 
-/// A child process whose stderr goes to a file. Dropping it kills the process.
-#[derive(Debug)]
-pub(crate) struct Process {
-    pub(crate) child: Child,
-    stderr: PathBuf,
-}
-
-impl Process {
-    /// Starts a command, and writes its stderr to a new file at the given path.
-    pub(crate) fn spawn(command: &mut Command, stderr: PathBuf) -> Result<Self, BenchError> {
-        let file = File::create(&stderr).map_err(BenchError::file("creating", &stderr))?;
-        command.stdin(Stdio::null()).stdout(Stdio::null());
-        let child = command.stderr(file).spawn().map_err(cannot_run(command))?;
-        Ok(Self { child, stderr })
-    }
-
-    /// Returns the end of the process's stderr, or nothing if the file cannot be read.
-    pub(crate) fn stderr(&self) -> String {
-        let read = || -> io::Result<String> {
-            let mut file = File::open(&self.stderr)?;
-            let len = file.metadata()?.len();
-            file.seek(SeekFrom::Start(len.saturating_sub(STDERR_MAX)))?;
-            let mut bytes = Vec::new();
-            file.read_to_end(&mut bytes)?;
-            Ok(String::from_utf8_lossy(&bytes).trim_end().to_owned())
-        };
-        read().unwrap_or_default()
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // Both calls can fail only if the process has already exited.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-/// Runs a command to its end, and returns its output.
-pub(crate) fn output(command: &mut Command) -> Result<Output, BenchError> {
-    let output = command.stdin(Stdio::null()).output();
-    output.map_err(cannot_run(command))
-}
-
-/// Runs a `quorate` command that must succeed, and returns its report.
-pub(crate) fn report_of(command: &mut Command) -> Result<Value, BenchError> {
-    let output = output(command.arg("--output=json"))?;
-    let report = serde_json::from_slice(&output.stdout).ok();
-    report.filter(|_| output.status.success()).ok_or_else(|| {
-        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        failed(command, format!("{}; it said:\n{said}", output.status))
-    })
-}
-
-fn failed(command: &Command, cause: String) -> BenchError {
-    let cause = format!("{command:?}: {cause}");
-    BenchError::io("a command failed")(io::Error::other(cause))
-}
-
-/// Runs a command that prepares the node with this id, and fails unless the command succeeds.
-fn prepare(command: &mut Command, node: u32) -> Result<(), BenchError> {
-    let Output { status, stderr, .. } = output(command)?;
-    status.success().then_some(()).ok_or(BenchError::Format {
-        node,
-        status,
-        stderr: String::from_utf8_lossy(&stderr).into_owned(),
-    })
-}
-
-fn cannot_run(command: &Command) -> impl FnOnce(io::Error) -> BenchError {
-    let program = command.get_program().into();
-    |source| BenchError::Program { program, source }
-}
-
 /// Returns a cluster id that differs from run to run, so that nodes of two runs refuse each other.
-pub(crate) fn unique_cluster(clock: Clock) -> u64 {
+pub fn unique_cluster(clock: Clock) -> u64 {
     (clock.started_unix_ms() ^ (u64::from(std::process::id()) << 40)) >> 1
 }
 
 /// Makes a temporary folder in `parent`. The default is the system's temporary folder, or
 /// `/var/tmp` if the system's is in memory, where no write would be durable.
-pub(crate) fn make_folder(parent: Option<&Path>) -> Result<TempDir, BenchError> {
+pub fn make_folder(parent: Option<&Path>) -> Result<TempDir, BenchError> {
     let (system, on_disk) = (std::env::temp_dir(), Path::new("/var/tmp"));
     let is_in_memory = |folder| Disk::under(folder).ok().map(|disk| disk.in_memory());
     let parent = parent.unwrap_or_else(|| match (is_in_memory(&system), is_in_memory(on_disk)) {

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 const PORTS: std::ops::Range<u16> = 15_000..32_000;
 
 /// Returns the loopback address with this port.
-pub(crate) fn loopback(port: u16) -> SocketAddr {
+pub fn loopback(port: u16) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, port).into()
 }
 
@@ -16,7 +16,7 @@ pub(crate) fn loopback(port: u16) -> SocketAddr {
 ///
 /// The search goes through the entire range before it returns a port again. A node that is down
 /// for a while therefore does not lose its ports to another node of this process.
-pub(crate) fn free_ports(count: u32) -> Result<(u16, Vec<TcpListener>), BenchError> {
+pub fn free_ports(count: u32) -> Result<(u16, Vec<TcpListener>), BenchError> {
     static SEARCHED: AtomicU32 = AtomicU32::new(0);
     let wanted = u16::try_from(count).expect("the options allow at most 256");
     let candidates = u32::from(PORTS.end - PORTS.start - wanted);
@@ -33,7 +33,12 @@ pub(crate) fn free_ports(count: u32) -> Result<(u16, Vec<TcpListener>), BenchErr
     Err(BenchError::NoPorts { wanted })
 }
 
+/// Returns an address that is free at this moment, without reserving it.
+pub fn free_address() -> Result<SocketAddr, BenchError> {
+    Ok(loopback(free_ports(1)?.0))
+}
+
 /// Returns `count` addresses that are free at this moment, without reserving them.
-pub(crate) fn free_addresses(count: usize) -> Result<Vec<SocketAddr>, BenchError> {
-    (0..count).map(|_| Ok(loopback(free_ports(1)?.0))).collect()
+pub fn free_addresses(count: usize) -> Result<Vec<SocketAddr>, BenchError> {
+    (0..count).map(|_| free_address()).collect()
 }

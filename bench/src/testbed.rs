@@ -1,0 +1,17 @@
+//! The testbed runs clusters of real node processes for all benchmarks and tests.
+//!
+//! A [`Cluster`] chooses free ports, formats or restores its nodes, starts and signals them, reads
+//! their status, and waits for a condition. [`Regions`] holds the certificates and the maps that
+//! join several clusters. A scenario adds only its own steps.
+
+mod cluster;
+mod ports;
+mod process;
+mod regions;
+mod wait;
+
+pub use cluster::{Cluster, Ports, make_folder, unique_cluster};
+pub use ports::{free_address, free_addresses, free_ports, loopback};
+pub use process::{Process, output, report_of};
+pub use regions::{MapEntry, Regions, map_text};
+pub use wait::{Attempt, PERIOD, poll};
