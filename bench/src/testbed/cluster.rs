@@ -290,22 +290,22 @@ impl Cluster {
     /// that sets a resource limit. If the node is running, it is killed first.
     pub fn start_as(
         &mut self,
-        mut command: Command,
+        command: Command,
         node: usize,
         flags: &[impl AsRef<OsStr>],
     ) -> Result<(), BenchError> {
-        let (folder, reserve) = (self.folder_of(node), self.options.reserve.unwrap_or(0));
-        command.args(["start", "--data"]).arg(&folder);
-        command.args(["--io", self.options.io.as_str()]);
-        command.args(["--reserve-transfers", &reserve.to_string()]);
-        command.args(&self.flags).args(flags);
-        self.spawn(command.env("QUORATE_ADMIN", "none"), node)
-    }
-
-    /// Runs a complete command as the process of a node. If the node is running, it is killed first.
-    pub fn spawn(&mut self, command: &mut Command, node: usize) -> Result<(), BenchError> {
         self.processes[node] = None;
-        let process = Process::spawn(command, self.log_of(node))?;
+        let reserve = self.options.reserve.unwrap_or(0).to_string();
+        let usual = [
+            "--io",
+            self.options.io.as_str(),
+            "--reserve-transfers",
+            &reserve,
+        ];
+        let mut all = Vec::from(usual.map(OsStr::new));
+        all.extend(self.flags.iter().map(OsStr::new));
+        all.extend(flags.iter().map(AsRef::<OsStr>::as_ref));
+        let process = Process::start_node(command, &self.folder_of(node), &all, self.log_of(node))?;
         self.target.nodes[node].pid = Some(process.child.id());
         self.processes[node] = Some(process);
         Ok(())

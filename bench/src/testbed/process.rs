@@ -2,9 +2,10 @@
 
 use crate::error::BenchError;
 use serde_json::Value;
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
 /// The number of bytes at the end of a process's stderr that an error quotes.
@@ -24,6 +25,19 @@ impl Process {
         command.stdin(Stdio::null()).stdout(Stdio::null());
         let child = command.stderr(file).spawn().map_err(cannot_run(command))?;
         Ok(Self { child, stderr })
+    }
+
+    /// Runs `quorate start` for a data folder. `quorate` is a command that runs the binary. The node
+    /// has no admin port, unless `flags` name one.
+    pub fn start_node(
+        mut quorate: Command,
+        folder: &Path,
+        flags: &[impl AsRef<OsStr>],
+        stderr: PathBuf,
+    ) -> Result<Self, BenchError> {
+        // Older versions know only the short name of the flag.
+        quorate.args(["start", "--data"]).arg(folder).args(flags);
+        Self::spawn(quorate.env("QUORATE_ADMIN", "none"), stderr)
     }
 
     /// Returns the end of the process's stderr, or nothing if the file cannot be read.
