@@ -7,21 +7,22 @@
 #![expect(clippy::print_stdout, reason = "a measurement is printed")]
 
 use std::error::Error;
+use std::fs::File;
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::process::{Child, Command, Stdio};
+use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::{self, park_timeout};
 use std::time::Duration;
 
+use bench::Options;
 use bench::clock::Clock;
+use bench::testbed::Cluster;
 use engine::LedgerClient;
 use ledger::account::Account;
 use ledger::status::CreateTransferStatus;
 use ledger::transfer::Transfer;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::Value;
-use tempfile::TempDir;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
@@ -31,32 +32,35 @@ const BATCH: usize = 100;
 const LOOK: Duration = Duration::from_millis(100);
 
 struct Node {
-    child: Child,
-    address: SocketAddr,
+    cluster: Cluster,
     admin: SocketAddr,
-    _folder: TempDir,
+    /// The reading end of the pipe that is the node's standard error.
+    _stderr: File,
 }
 
 impl Node {
     /// Starts a node whose standard error is a pipe that nobody reads.
     fn start(groups: u32) -> Outcome<Self> {
-        let free = || TcpListener::bind("127.0.0.1:0")?.local_addr();
-        let (folder, address, admin) = (tempfile::tempdir()?, free()?, free()?);
-        std::fs::write(folder.path().join("node.toml"), "")?;
-        let quorate = |line: String| {
-            let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-            command.args(line.split(' ')).arg("--data-dir=node");
-            command.current_dir(folder.path()).stdout(Stdio::null());
-            command
+        let options = Options {
+            replicas: 1,
+            groups,
+            program: Some(env!("CARGO_BIN_EXE_quorate").into()),
+            ..Options::default()
         };
-        let format = format!("format --cluster=1 --node=1 --nodes=1={address} --groups={groups}");
-        assert!(quorate(format).status()?.success());
-        let mut start = quorate(format!("start --config=node.toml --admin={admin}"));
+        let mut cluster = Cluster::new(&options, 1)?;
+        let (admin, log) = (cluster.ports[0].admin, cluster.log_of(0));
+        let config = cluster.folder().join("node.toml");
+        std::fs::write(&config, "")?;
+        rustix::fs::mkfifoat(rustix::fs::CWD, &log, rustix::fs::Mode::RWXU)?;
+        // Opening a named pipe only for reading would wait for a writer.
+        let _stderr = File::options().read(true).write(true).open(log)?;
+        cluster.format_all(&[])?;
+        let config = format!("--config={}", config.display());
+        cluster.start(0, &[&config, &format!("--admin={admin}")])?;
         let node = Self {
-            child: start.stderr(Stdio::piped()).spawn()?,
-            address,
+            cluster,
             admin,
-            _folder: folder,
+            _stderr,
         };
         let mut looks = (0..600).inspect(|_| park_timeout(LOOK));
         assert!(looks.any(|_| node.get("/ready").is_ok()), "it starts");
@@ -79,14 +83,7 @@ impl Node {
 
     /// Sends `SIGHUP`, so that the node reloads its configuration and writes a log line.
     fn reload(&self) {
-        kill_process(Pid::from_child(&self.child), Signal::HUP).expect("it runs");
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        // The error is ignored, because the process may have ended already.
-        let _ = self.child.kill().and_then(|()| self.child.wait());
+        self.cluster.signal(0, Signal::HUP).expect("it runs");
     }
 }
 
@@ -97,7 +94,7 @@ struct Payer {
 
 impl Payer {
     fn of(node: &Node) -> Outcome<Self> {
-        let client = LedgerClient::connect(1, &[node.address])?;
+        let client = LedgerClient::connect(1, &node.cluster.addresses())?;
         let accounts = [1_u128, 2].map(|id| Account::new(id, 1, 1));
         client.create_accounts(&accounts)?.wait()?;
         Ok(Self { client, ids: 1.. })

@@ -1,14 +1,13 @@
 //! Measures the CPU time that a thousand idle groups cost in a cluster of three processes.
 #![expect(clippy::print_stdout, reason = "a measurement is printed")]
 
-use std::process::{Command, Stdio};
 use std::thread::park_timeout;
 use std::time::Duration;
 
 use bench::clock::Clock;
-use bench::cluster::Cluster;
 use bench::host::process_cpu_ns;
 use bench::options::{Io, Options};
+use bench::testbed::{Cluster, report_of};
 
 const CLUSTER: u64 = 1;
 const GROUPS: u32 = 1000;
@@ -16,8 +15,8 @@ const GROUPS: u32 = 1000;
 /// prefers.
 const SETTLE: Duration = Duration::from_secs(12);
 const WATCH: Duration = Duration::from_secs(20);
-/// The number of checks, half a second apart, within which all groups must have a leader.
-const ATTEMPTS: usize = 120;
+/// The time within which all groups must have a leader.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn main() {
     for io in [Io::Glommio, Io::Threads] {
@@ -26,33 +25,20 @@ fn main() {
 }
 
 fn measure(io: Io) {
-    let program = env!("CARGO_BIN_EXE_quorate");
     let options = Options {
         groups: GROUPS,
-        clients: GROUPS,
         io,
-        program: Some(program.into()),
+        program: Some(env!("CARGO_BIN_EXE_quorate").into()),
         preallocate: Some(0),
-        reserve: Some(0),
         ..Options::default()
     };
-    let cluster = Cluster::start(&options, CLUSTER).expect("three replicas start");
-    let nodes = &cluster.target().nodes;
-    let addresses: Vec<String> = nodes.iter().map(|node| node.base.to_string()).collect();
-    let is_whole = || {
-        let mut status = Command::new(program);
-        status
-            .args(["status", "--cluster", &CLUSTER.to_string()])
-            .args(["--addresses", &addresses.join(",")])
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
-        status.status().is_ok_and(|status| status.success())
-    };
-    let found = (0..ATTEMPTS).any(|_| {
-        park_timeout(Duration::from_millis(500));
-        is_whole()
-    });
-    assert!(found, "a minute was not enough to elect leaders");
+    let mut cluster = Cluster::new(&options, CLUSTER).expect("a folder and ports");
+    cluster.format_all(&[]).expect("they are formatted");
+    cluster.start_all(&[]).expect("three replicas start");
+    let is_whole = |cluster: &Cluster| report_of(&mut cluster.remote_command(&["status"])).ok();
+    let found = cluster.until("leaders", TIMEOUT, |cluster| is_whole(cluster));
+    found.expect("all groups have leaders");
+    let nodes = &cluster.target.nodes;
     park_timeout(SETTLE);
     let spent = || -> u64 {
         let of_node = |pid| process_cpu_ns(pid).expect("it runs");
@@ -62,7 +48,7 @@ fn measure(io: Io) {
     let before = spent();
     park_timeout(WATCH);
     let (spent, elapsed) = (spent() - before, clock.now());
-    assert!(is_whole(), "the groups are still led");
+    assert!(is_whole(&cluster).is_some(), "the groups are still led");
     println!(
         "{}: {GROUPS} idle groups, 3 replicas: {:.2} % of a core over all three, {:.1} ms in {:.1} s",
         io.as_str(),
@@ -70,5 +56,5 @@ fn measure(io: Io) {
         spent as f64 / 1e6,
         elapsed as f64 / 1e9,
     );
-    cluster.stop().expect("they end in order");
+    cluster.close().expect("they end in order");
 }

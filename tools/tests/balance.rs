@@ -6,29 +6,23 @@ use ledger::account::{Account, AccountFlags};
 use ledger::transfer::{Transfer, TransferFlags};
 use serde_json::Value;
 
-use crate::operator::{Node, format, lone};
+use crate::cluster::Cluster;
 use crate::ports::free_address;
-use crate::processes::{CLUSTER, Nodes, layout_of, output_of, quorate};
+use crate::processes::{CLUSTER, output_of, quorate};
+use crate::shell::Shell;
 
 /// The time 2026-06-01T00:00:00Z, in nanoseconds since the Unix epoch.
 const JUNE: u64 = 1_780_272_000_000_000_000;
 const DAY: u64 = 86_400_000_000_000;
 
-fn ask(addresses: &str, more: &[&str], output: &str) -> (String, Option<i32>) {
-    let cluster = CLUSTER.to_string();
-    let asked = ["balance", "--cluster", &cluster, "--addresses", addresses];
-    let told = output_of(&mut quorate(
-        &[&asked[..], more, &["--output", output]].concat(),
-    ));
-    (
-        String::from_utf8(told.stdout).expect("text"),
-        told.status.code(),
-    )
+/// Returns a shell whose commands are addressed to one node.
+fn shell_at(cluster: &Cluster, node: usize) -> Shell {
+    let flags = format!("--cluster {CLUSTER} --addresses {}", cluster.address(node));
+    cluster.local().with(&flags)
 }
 
-fn json(addresses: &str, more: &[&str]) -> Value {
-    let (text, _) = ask(addresses, more, "json");
-    serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
+fn json(shell: &Shell, line: &str) -> Value {
+    shell.document(&format!("balance {line}"))
 }
 
 /// Imports the test's history. Accounts 1001 and 1002 date from the end of May, and account 7 from
@@ -78,26 +72,19 @@ fn assert_same_by_settings(folder: &str, then: &Value) {
 
 #[test]
 fn balances_are_told_at_any_date_and_sums_for_any_period() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (layout, folders) = layout_of(base.path(), 2);
-    let _nodes = Nodes::start(&folders, "threads", &[]);
-    let addresses = layout.nodes[1].address.to_string();
-    live(&LedgerClient::new(layout).expect("a client"));
+    let cluster = Cluster::of(3).groups(2).started();
+    let shell = shell_at(&cluster, 1);
+    live(&LedgerClient::new(cluster.layout()).expect("a client"));
 
-    let now = json(&addresses, &["1001", "0x3ea"]);
+    let now = json(&shell, "1001 0x3ea");
     assert_eq!(now["accounts"][0]["debits_posted"], 465, "{now}");
     assert_eq!(now["accounts"][1]["credits_posted"], 465);
-    let then = json(&addresses, &["1001", "7", "--at", "2026-06-03"]);
+    let then = json(&shell, "1001 7 --at 2026-06-03");
     assert_eq!(then["at"], "2026-06-03T23:59:59.999999999Z");
     assert_eq!(then["accounts"][0]["debits_posted"], 6);
     assert_eq!(then["accounts"][1]["existed"], false, "{then}");
-    assert_same_by_settings(&folders[0], &then);
-    let (text, code) = ask(
-        &addresses,
-        &["1001", "7", "--at", "2026-06-03T00:00Z"],
-        "text",
-    );
-    assert_eq!(code, Some(0));
+    assert_same_by_settings(&cluster.folder_of(0).display().to_string(), &then);
+    let text = shell.text("balance 1001 7 --at 2026-06-03T00:00Z");
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!(lines.len(), 3, "{text}");
     assert!(
@@ -110,16 +97,8 @@ fn balances_are_told_at_any_date_and_sums_for_any_period() {
     );
 
     let weeks = json(
-        &addresses,
-        &[
-            "1001",
-            "--from",
-            "2026-06-03",
-            "--to",
-            "2026-06-14",
-            "--every",
-            "week",
-        ],
+        &shell,
+        "1001 --from 2026-06-03 --to 2026-06-14 --every week",
     );
     let weeks = &weeks["accounts"][0]["periods"];
     // The first period runs from Wednesday to Sunday, and the second is a complete week.
@@ -133,39 +112,33 @@ fn balances_are_told_at_any_date_and_sums_for_any_period() {
         (&"2026-06-08T00:00:00Z".into(), &7.into())
     );
     assert_eq!(weeks[2], Value::Null);
-    let all = json(&addresses, &["1002", "--to", "2026-06"]);
+    let all = json(&shell, "1002 --to 2026-06");
     assert_eq!(
         all["accounts"][0]["periods"][0]["credits_posted"], 465,
         "{all}"
     );
-    let none = json(&addresses, &["1002", "--to", "2026-05"]);
+    let none = json(&shell, "1002 --to 2026-05");
     assert_eq!(none["accounts"][0]["periods"], Value::Array(Vec::new()));
 }
 
 #[test]
 fn wrong_questions_are_answered_with_value_origin_cause_and_fix() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (layout, folders) = layout_of(base.path(), 2);
-    let _nodes = Nodes::start(&folders, "threads", &[]);
-    let addresses = layout.nodes[0].address.to_string();
-    live(&LedgerClient::new(layout).expect("a client"));
+    let cluster = Cluster::of(3).groups(2).started();
+    let shell = shell_at(&cluster, 0);
+    live(&LedgerClient::new(cluster.layout()).expect("a client"));
     for (line, code, part) in [
-        (&["1001", "--at", "30.06.2026"][..], "E1001", "30.06.2026"),
-        (&["3e9"], "E1001", "0x3e9"),
-        (&["1001", "--at", "2199-01-01"], "E1002", "is in the future"),
+        ("1001 --at 30.06.2026", "E1001", "30.06.2026"),
+        ("3e9", "E1001", "0x3e9"),
+        ("1001 --at 2199-01-01", "E1002", "is in the future"),
         (
-            &["1001", "--from", "2026-06-02", "--to", "2026-06-01"],
+            "1001 --from 2026-06-02 --to 2026-06-01",
             "E1002",
             "ends before that",
         ),
-        (
-            &["1001", "--at", "2026-06", "--every", "day"],
-            "E1001",
-            "--every",
-        ),
-        (&["1001", "99"], "E4012", "no account 99"),
+        ("1001 --at 2026-06 --every day", "E1001", "--every"),
+        ("1001 99", "E4012", "no account 99"),
     ] {
-        let told = json(&addresses, line);
+        let told = json(&shell, line);
         let error = &told["error"];
         assert_eq!(error["code"], code, "{told}");
         assert!(
@@ -179,11 +152,9 @@ fn wrong_questions_are_answered_with_value_origin_cause_and_fix() {
 }
 
 /// Starts a node whose account 2 was credited the amounts 1, 10, 100 and so on at these times.
-fn credited(dir: &std::path::Path, times: &[&str]) -> (Node, String) {
-    let address = free_address(1);
-    format(dir, "1", &format!("1={address}"), &[]);
-    let node = Node::start(dir, &["--log", "off"]);
-    let client = LedgerClient::new(lone(address)).expect("a client");
+fn credited(times: &[&str]) -> Cluster {
+    let cluster = Cluster::of(1).flags("--log off").started();
+    let client = LedgerClient::new(cluster.layout()).expect("a client");
     let accounts = [1, 2].map(|id| Account {
         timestamp: (DAY + id).into(),
         ..Account::new(id.into(), 1, 1).with_flags(AccountFlags::IMPORTED)
@@ -201,12 +172,11 @@ fn credited(dir: &std::path::Path, times: &[&str]) -> (Node, String) {
     let payments: Vec<Transfer> = (0..).zip(times).map(payment).collect();
     let created = client.create_transfers(&payments).expect("room").wait();
     created.expect("an answer");
-    (node, address.to_string())
+    cluster
 }
 
 #[test]
 fn statements_follow_their_time_zone_and_adjoining_ones_count_every_transfer_once() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
     // In Berlin, 26 October 2025 had 25 hours.
     let times = [
         "2025-09-30T23:59:59.5+02:00",
@@ -216,8 +186,8 @@ fn statements_follow_their_time_zone_and_adjoining_ones_count_every_transfer_onc
         "2025-10-26T23:30:00+01:00",
         "2025-11-01T00:30:00+01:00",
     ];
-    let (_node, address) = credited(dir.path(), &times);
-    let ask = |line: &str| json(&address, &line.split(' ').collect::<Vec<_>>());
+    let cluster = credited(&times);
+    let ask = |line: &str| json(&cluster.remote(), line);
     #[rustfmt::skip]
     let cases: [(&str, &[u64]); 12] = [
         ("--every month", &[11, 111_100]),
@@ -251,8 +221,9 @@ fn statements_follow_their_time_zone_and_adjoining_ones_count_every_transfer_onc
     );
     let mixed = ask("2 --every day --from 2025-09-01+02:00 --to 2025-11-30+01:00");
     assert_eq!(mixed["error"]["code"], "E1002", "{mixed}");
-    let mut shared = quorate(&["balance", "2", "--to", "2025-10-01T00:00+02:00"]);
-    shared.args(["--cluster", &CLUSTER.to_string(), "--addresses", &address]);
+    let mut shared = cluster
+        .remote()
+        .command("balance 2 --to 2025-10-01T00:00+02:00");
     let warning = output_of(shared.env_remove("QUORATE_LOG")).stderr;
     assert!(String::from_utf8_lossy(&warning).contains("end this one with --before"));
 }

@@ -9,7 +9,8 @@ use ledger::filter::QueryFilter;
 use serde_json::Value;
 use zerocopy::FromZeros;
 
-use crate::processes::{CLUSTER, Nodes, PATIENCE, addresses_of, layout_of, output_of, quorate};
+use crate::cluster::Cluster;
+use crate::processes::{CLUSTER, PATIENCE, output_of, quorate};
 
 const SMALL: &str = "--accounts 50 --warmup 0s --io threads";
 
@@ -118,17 +119,16 @@ fn a_sweep_names_the_highest_rate_that_kept_its_goal() {
 
 #[test]
 fn a_running_cluster_is_loaded_only_when_told_and_only_in_ledgers_of_the_benchmark() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (folder, (layout, dirs)) = (base.path(), layout_of(base.path(), 2));
-    let _nodes = Nodes::start(&dirs, "threads", &[]);
-    let client = LedgerClient::new(layout.clone()).expect("a thread");
+    let cluster = Cluster::of(3).groups(2).started();
+    let folder = cluster.folder();
+    let client = LedgerClient::new(cluster.layout()).expect("a thread");
     let created = client
         .create_accounts(&[Account::new(1, 8, 1)])
         .expect("room");
     created.wait_for(PATIENCE).expect("an answer");
     let target = format!(
         "{SMALL} --addresses {} --cluster {CLUSTER} --duration 2s --workload bank",
-        addresses_of(&layout)
+        cluster.at()
     );
     assert!(refusal(folder, &target).contains("--write-for-ever"));
     let told = format!("{target} --write-for-ever --rate 500");

@@ -8,30 +8,24 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use engine::{LedgerClient, Transfer};
+use rustix::process::Signal;
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
-use crate::processes::{Nodes, addresses_of, layout_of, output_of, quorate, signal, until};
+use crate::cluster::Cluster;
+use crate::processes::{outcome, output_of, quorate, until};
 
 /// A cluster with the accounts 1, 2 and 3 in ledger 1, and 4 and 5 in ledger 2. Only 1 and 4 may be
 /// overdrawn.
 struct Bank {
-    nodes: Nodes,
-    base: TempDir,
-    addresses: String,
+    cluster: Cluster,
     client: LedgerClient,
 }
 
 impl Bank {
     fn open() -> Self {
-        let base = tempfile::tempdir().expect("a temporary folder");
-        let (layout, folders) = layout_of(base.path(), 2);
-        let bank = Self {
-            nodes: Nodes::start(&folders, "threads", &[]),
-            addresses: addresses_of(&layout),
-            client: LedgerClient::new(layout).expect("a client"),
-            base,
-        };
+        let cluster = Cluster::of(3).groups(2).started();
+        let client = LedgerClient::new(cluster.layout()).expect("a client");
+        let bank = Self { cluster, client };
         bank.run("status --until healthy", 0);
         let accounts =
             "Account;Ledger;Flags\r\n1;;\r\n2;;2\r\n4;2;\r\n5;2;debits_must_not_exceed_credits\r\n";
@@ -48,22 +42,21 @@ impl Bank {
     }
 
     fn file(&self, text: &str) -> PathBuf {
-        let path = self.base.path().join("rows.csv");
+        let path = self.cluster.path("rows.csv");
         std::fs::write(&path, text).expect("room");
         path
     }
 
     fn command(&self, line: &str) -> Command {
-        let mut command = quorate(&Vec::from_iter(line.split(' ')));
-        command.env("QUORATE_ADDRESSES", &self.addresses);
+        let mut command = self.cluster.local().command(line);
+        command.env("QUORATE_ADDRESSES", self.cluster.at());
         command
     }
 
     /// Runs a command that must end with this exit code, and returns all that it has printed.
     fn run(&self, line: &str, code: i32) -> String {
-        let output = output_of(&mut self.command(line));
-        let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");
-        assert_eq!(output.status.code(), Some(code), "{line}: {text}");
+        let (found, text) = outcome(&mut self.command(line));
+        assert_eq!(found, Some(code), "{line}: {text}");
         text
     }
 
@@ -190,10 +183,7 @@ fn long_numbers_survive_a_spreadsheet_and_an_unanswered_transfer_names_its_id() 
     assert_eq!(bank.balance(1), format!("-{long}"));
     assert!(bank.run("status --output csv", 2).contains("print CSV"));
 
-    [2, 3]
-        .map(|node| bank.nodes.pid(node))
-        .into_iter()
-        .for_each(|pid| signal(pid, "-KILL"));
+    (1..3).for_each(|node| bank.cluster.signal(node, Signal::KILL));
     let open = bank.run(
         "transfer make --debit 1 --credit 2 --amount 1 --ledger 1 --timeout 1s",
         3,
@@ -324,30 +314,18 @@ fn a_load_in_the_wrong_order_sends_nothing_and_can_be_repeated() {
 #[test]
 fn history_that_would_leave_a_hole_is_not_begun() {
     const SECOND: u64 = 1_760_000_000_000_000_000;
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (_node, address, _) = crate::http::alone(base.path(), &[]);
-    let mut status = quorate(&[
-        "status",
-        "--until=healthy",
-        &format!("--addresses={address}"),
-    ]);
-    assert!(output_of(&mut status).status.success());
+    let cluster = Cluster::of(1).groups(2).started();
+    let shell = cluster.remote();
+    shell.text("status --until=healthy");
     let load = |kind: &str, header: &str, rows: &[(&str, u64)]| {
         let rows = rows
             .iter()
             .map(|(cells, nanos)| format!("{cells},imported,{}\n", SECOND + nanos));
         let text = format!("{header},flags,timestamp\n{}", String::from_iter(rows));
-        std::fs::write(base.path().join("rows"), text).expect("room");
-        let mut command = quorate(&[
-            kind,
-            "load",
-            "rows",
-            "--ledger=1",
-            "--code=1",
-            &format!("--addresses={address}"),
-        ]);
-        let output = output_of(command.current_dir(base.path()).stderr(Stdio::piped()));
-        String::from_utf8([output.stdout, output.stderr].concat()).expect("text")
+        std::fs::write(cluster.path("rows"), text).expect("room");
+        shell
+            .run(&format!("{kind} load rows --ledger=1 --code=1"))
+            .1
     };
     load("account", "id", &[("1", 10), ("2", 20), ("3", 35)]);
     let told = load("account", "id", &[("4", 30)]);

@@ -2,7 +2,6 @@
 //! change exactly once.
 
 use std::io::{BufRead, BufReader};
-use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use engine::GroupId;
@@ -12,11 +11,9 @@ use ledger::transfer::{Transfer, TransferFlags};
 use serde_json::Value;
 use zerocopy::IntoBytes;
 
-use crate::operator::{format, lone};
-use crate::ports::free_address;
+use crate::cluster::{Cluster, Node};
 use crate::processes::{
-    CLUSTER, Nodes, addresses_of, client, copy, create_accounts, create_transfers, layout, quorate,
-    signal, transfers,
+    CLUSTER, client, copy, create_accounts, create_transfers, quorate, signal, transfers,
 };
 
 fn reader(addresses: &str, more: &[&str]) -> Command {
@@ -37,10 +34,8 @@ fn ask(addresses: &str, more: &[&str]) -> Vec<Value> {
 
 #[test]
 fn changes_go_on_where_they_were_interrupted() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (layout, folders) = layout(base.path());
-    let _nodes = Nodes::start(&folders, "threads", &[]);
-    let mut admin = client(&layout, 1);
+    let cluster = Cluster::of(3).started();
+    let mut admin = cluster.client(1);
     create_accounts(&mut admin);
     let mut sent = transfers(1, 6_000);
     sent[10].flags = TransferFlags::PENDING.0.into();
@@ -51,7 +46,7 @@ fn changes_go_on_where_they_were_interrupted() {
         sent.as_bytes().to_vec(),
     );
     assert_eq!(told.expect("they are created").len(), 6_000 * 16);
-    let addresses = addresses_of(&layout);
+    let addresses = cluster.at();
     let first = ask(&addresses, &["--count", "3500"]);
     assert_eq!(first.len(), 3_500);
     let rest = ask(&addresses, &["--from", "3500", "--ledger", "1"]);
@@ -85,25 +80,25 @@ fn assert_ahead(output: std::io::Result<Output>, cause: &str) {
 
 #[test]
 fn a_reader_that_is_ahead_of_a_restored_ledger_gets_an_error() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (folder, backup) = (base.path().join("node"), base.path().join("backup"));
-    let address = free_address(1);
-    format(&folder, "1", &format!("1={address}"), &[]);
-    let start = |folder: &Path| Nodes::start(&[folder.display().to_string()], "threads", &[]);
+    let mut cluster = Cluster::of(1).started();
+    let (folder, backup, layout) = (
+        cluster.folder_of(0),
+        cluster.path("backup"),
+        cluster.layout(),
+    );
     let pay = |transfers: &[Transfer]| {
-        let mut client = client(&lone(address), transfers[0].id.get() + 1);
+        let mut client = client(&layout, transfers[0].id.get() + 1);
         create_transfers(&mut client, transfers);
     };
     let mut failing = transfers(500, 1);
     failing[0].debit_account_id = 99.into();
-    let node = start(&folder);
-    create_accounts(&mut client(&lone(address), 1));
+    create_accounts(&mut cluster.client(1));
     pay(&transfers(1, 10));
-    drop(node);
+    cluster.kill(0);
     copy(&folder, &backup);
-    let node = start(&folder);
+    cluster.start(0, "");
     pay(&[transfers(11, 9), failing.clone()].concat());
-    let addresses = address.to_string();
+    let addresses = cluster.at();
     let seen = ask(&addresses, &[]);
     let follow = |start: [&str; 2]| {
         let child = reader(&addresses, &start)
@@ -118,8 +113,8 @@ fn a_reader_that_is_ahead_of_a_restored_ledger_gets_an_error() {
     let sleeper = follow(["--after", cursor(&seen[18])]);
     signal(sleeper.id(), "-STOP");
 
-    drop(node);
-    let _node = start(&backup);
+    cluster.kill(0);
+    let _node = Node::start(&backup, "");
     assert_ahead(follower.wait_with_output(), "only 10 changes");
     assert_ahead(
         reader(&addresses, &["--from", "11"]).output(),
@@ -141,43 +136,32 @@ fn a_reader_that_is_ahead_of_a_restored_ledger_gets_an_error() {
 
 #[test]
 fn a_credit_limit_is_set_shown_and_told_among_the_changes() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (layout, folders) = layout(base.path());
-    let _nodes = Nodes::start(&folders, "threads", &[]);
-    let mut admin = client(&layout, 1);
+    let cluster = Cluster::of(3).started();
+    let mut admin = cluster.client(1);
     let account = Account::new(7, 3, 1).with_flags(AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS);
     let body = account.as_bytes().to_vec();
     let told = admin.request(GroupId(0), operation::CREATE_ACCOUNTS, body);
     told.expect("it is created");
-    let (addresses, cluster) = (addresses_of(&layout), CLUSTER.to_string());
-    let limit = |more: &[&str]| {
-        let asked = ["credit", "--cluster", &cluster, "--addresses", &addresses];
-        let account = ["--ledger", "3", "--output", "json", "--account"];
-        let output = quorate(&[&asked[..], &account, more].concat())
-            .stdout(std::process::Stdio::piped())
-            .stderr(std::process::Stdio::piped())
-            .output();
-        let output = output.expect("the binary runs");
-        serde_json::from_slice::<Value>(&output.stdout).expect("a document")
+    let limit = |more: &str| {
+        cluster
+            .remote()
+            .document(&format!("credit --ledger 3 --account {more}"))
     };
-    assert_eq!(limit(&["7"])["limit"], 0);
-    assert_eq!(limit(&["7", "--set", "500", "--id", "90"])["limit"], 500);
-    let told = limit(&["7", "--set", "200"]);
+    assert_eq!(limit("7")["limit"], 0);
+    assert_eq!(limit("7 --set 500 --id 90")["limit"], 500);
+    let told = limit("7 --set 200");
     assert_eq!(
         (&told["limit"], &told["changes"][1]["id"]),
         (&200.into(), &90.into())
     );
-    assert_eq!(
-        limit(&["8", "--set", "1"])["error"]["cause"],
-        "account_not_found"
-    );
-    let changes = ask(&addresses, &[]);
+    assert_eq!(limit("8 --set 1")["error"]["cause"], "account_not_found");
+    let changes = ask(&cluster.at(), &[]);
     assert_eq!(changes[0]["type"], "credit_limit");
     assert_eq!(
         (&changes[0]["limit"], &changes[1]["limit"]),
         (&500.into(), &200.into())
     );
-    let long = limit(&["7", "--set", "9007199254740993"]);
+    let long = limit("7 --set 9007199254740993");
     assert_eq!(long["limit"], 9_007_199_254_740_993_u64);
     assert_eq!(long["limit_text"], "9007199254740993");
     assert_eq!(long["changes"][0]["limit_text"], "9007199254740993");

@@ -5,15 +5,13 @@ use std::fs::{self, OpenOptions};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use engine::clock::SystemClock;
-use engine::{Client, GroupId};
-use ledger::instruction::operation;
+use engine::Client;
 use serde_json::Value;
 use zerocopy::IntoBytes;
 
+use crate::cluster::Cluster;
 use crate::processes::{
-    Nodes, PATIENCE, client, create_accounts, create_transfers, layout, status, transfers,
-    try_status, until,
+    count_found, create_accounts, create_transfers, eventually, files_below, transfers, until,
 };
 
 /// The number of transfers in a request, which take about a mebibyte.
@@ -22,12 +20,7 @@ const BATCH: u128 = 8_000;
 const BATCHES: u128 = 48;
 
 /// Node flags with which the log is scrubbed several times a second, and never truncated.
-const FLAGS: [[&str; 2]; 4] = [
-    ["--snapshot-after", "16MiB"],
-    ["--log-keep", "256MiB"],
-    ["--log-max", "512MiB"],
-    ["--scrub-rate", "64MiB"],
-];
+const FLAGS: &str = "--snapshot-after 16MiB --log-keep 256MiB --log-max 512MiB --scrub-rate 64MiB";
 
 fn send(admin: &mut Client, nth: u128) {
     create_transfers(admin, &transfers(1 + nth * BATCH, BATCH));
@@ -50,38 +43,32 @@ fn byte_at(path: &Path, offset: u64) -> u8 {
     bytes[usize::try_from(offset).expect("a small file")]
 }
 
-/// Returns the sorted paths of the finished files in the subfolders of core 0 whose paths contain
-/// `part`.
-fn files(dir: &str, part: &str) -> Vec<PathBuf> {
-    let core = Path::new(dir).join("core-000");
-    let folders = fs::read_dir(core).expect("a core").flatten();
-    let inside = folders.filter_map(|folder| fs::read_dir(folder.path()).ok());
-    let names = inside.flat_map(|files| files.flatten().map(|file| file.path()));
-    let mut found: Vec<PathBuf> = names
-        .filter(|path| path.to_string_lossy().contains(part) && path.extension().is_none())
-        .collect();
-    found.sort_unstable();
-    found
+/// Lists the finished chapters of a node.
+fn chapters(folder: &Path) -> Vec<PathBuf> {
+    let mut paths = files_below(folder);
+    paths.retain(|path| path.to_string_lossy().contains("chapter-") && path.extension().is_none());
+    paths
+}
+
+/// Waits until the status of a node meets a condition, and returns that status.
+#[track_caller]
+fn status_when(cluster: &Cluster, node: usize, is_so: impl Fn(&Value) -> bool) -> Value {
+    eventually(|| match cluster.status(node) {
+        status if is_so(&status) => Ok(status),
+        status => Err(format!("{status:#}")),
+    })
 }
 
 /// Returns the log file and the offset at which a transfer is stored. The transfer must be the last
 /// of its batch, because that one is never packed.
-pub(crate) fn place_of(dir: &str, id: u128) -> (PathBuf, u64) {
+pub(crate) fn place_of(dir: &Path, id: u128) -> (PathBuf, u64) {
     let wanted = transfers(id, 1);
     let wanted = wanted.as_bytes();
-    let core = Path::new(dir).join("core-000");
-    let mut folders = vec![core];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).expect("a folder").flatten() {
-            let path = entry.path();
-            if path.is_dir() {
-                folders.push(path);
-            } else if !path.to_string_lossy().contains("archive") {
-                let bytes = fs::read(&path).expect("a file of the log");
-                let mut places = 0..bytes.len().saturating_sub(wanted.len());
-                if let Some(at) = places.find(|at| bytes[*at..].starts_with(wanted)) {
-                    return (path, at as u64);
-                }
+    for path in files_below(&dir.join("core-000")) {
+        if !path.to_string_lossy().contains("archive") {
+            let bytes = fs::read(&path).expect("a file of the log");
+            if let Some(at) = memchr::memmem::find(&bytes, wanted) {
+                return (path, at as u64);
             }
         }
     }
@@ -90,34 +77,19 @@ pub(crate) fn place_of(dir: &str, id: u128) -> (PathBuf, u64) {
 
 #[test]
 fn what_is_corrupted_in_logs_and_chapters_is_put_right_by_the_peers() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (layout, folders) = layout(base.path());
-    let start = || Nodes::start(&folders, "threads", &FLAGS.concat());
-    let mut nodes = start();
-    let mut admin = client(&layout, 1);
+    let mut cluster = Cluster::of(3).flags(FLAGS).started();
+    let mut admin = cluster.client(1);
     create_accounts(&mut admin);
     (0..BATCHES).for_each(|nth| send(&mut admin, nth));
-    let deadline = SystemClock.now().plus(3 * PATIENCE.as_nanos() as u64);
-    let wait_for = |node: usize, what: &str, is_so: &dyn Fn(&Value) -> bool| {
-        loop {
-            let said = status(layout.nodes[node].address);
-            if is_so(&said) {
-                return said;
-            }
-            assert!(SystemClock.now() < deadline, "{what}: {said:#}");
-            std::thread::yield_now();
-        }
-    };
-    let counts = |said: &Value, name: &str| said["counters"][name].as_u64().expect("a counter");
+    let has_counted = |said: &Value, name: &str| said["counters"][name].as_u64() > Some(0);
+    let folders = [0, 1, 2].map(|node| cluster.folder_of(node));
 
     // A different old entry is corrupted in each node's log, which covers leader and followers.
     for (node, folder) in folders.iter().enumerate() {
         let (path, at) = place_of(folder, (3 + node as u128) * BATCH);
         let was = flip(&path, at + 33);
         // The node repairs the entry from a peer, or from its own copy in memory.
-        let said = wait_for(node, "the log's repair", &|said| {
-            counts(said, "entries_repaired") > 0
-        });
+        let said = status_when(&cluster, node, |said| has_counted(said, "entries_repaired"));
         assert_eq!(said["log_damage"][0]["group"], 0, "it was named: {said:#}");
         assert_eq!(byte_at(&path, at + 33), was);
     }
@@ -125,13 +97,11 @@ fn what_is_corrupted_in_logs_and_chapters_is_put_right_by_the_peers() {
     // A chapter is corrupted on each node in turn.
     let mut corrupted = Vec::new();
     for (node, folder) in folders.iter().enumerate() {
-        wait_for(node, "two chapters", &|_| {
-            files(folder, "chapter-").len() > 1
-        });
-        let path = files(folder, "chapter-")[node % 2].clone();
+        status_when(&cluster, node, |_| chapters(folder).len() > 1);
+        let path = chapters(folder).remove(node % 2);
         let was = flip(&path, 12_345);
-        let said = wait_for(node, "the chapter's repair", &|said| {
-            counts(said, "chapters_repaired") > 0
+        let said = status_when(&cluster, node, |said| {
+            has_counted(said, "chapters_repaired")
         });
         assert_eq!(said["file_damage"], Value::Array(Vec::new()), "{said:#}");
         assert_eq!(byte_at(&path, 12_345), was);
@@ -140,28 +110,22 @@ fn what_is_corrupted_in_logs_and_chapters_is_put_right_by_the_peers() {
     send(&mut admin, BATCHES);
 
     // Corruption while no node runs is found at the start.
-    nodes.kill();
+    cluster.kill_all();
     let was = flip(&corrupted[2], 54_321);
-    drop(nodes);
-    let _nodes = start();
+    cluster.start_all("");
     send(&mut admin, BATCHES + 1);
-    wait_for(2, "the repair after the start", &|said| {
+    status_when(&cluster, 2, |said| {
         said["groups"][0]["damage"] == "none" && byte_at(&corrupted[2], 54_321) == was
     });
-    let ids = (0..BATCHES + 2).flat_map(|nth| (1 + nth * BATCH).to_le_bytes());
-    let found = admin.request(
-        GroupId(0),
-        operation::LOOKUP_TRANSFERS,
-        ids.collect::<Vec<u8>>(),
-    );
-    assert_eq!(found.expect("a read").len(), (BATCHES as usize + 2) * 128);
+    let ids = (0..BATCHES + 2).map(|nth| 1 + nth * BATCH);
+    assert_eq!(count_found(&mut admin, ids), BATCHES as usize + 2);
 }
 
 /// Updates the archive's record of a chapter's change time to match the file. The node then cannot
 /// see that the file was written to, as if the disk had corrupted it silently.
-fn hide_the_change(folder: &str, number: u64, chapter: &Path) {
+fn hide_the_change(folder: &Path, number: u64, chapter: &Path) {
     const RECORD: usize = 48;
-    let notes = Path::new(folder).join("core-000/archive/unchanged");
+    let notes = folder.join("core-000/archive/unchanged");
     let mut bytes = fs::read(&notes).expect("it is written with the first chapter");
     let file = fs::metadata(chapter).expect("it is there");
     let (seconds, nanos) = (file.ctime(), file.ctime_nsec() as u32);
@@ -177,18 +141,15 @@ fn hide_the_change(folder: &str, number: u64, chapter: &Path) {
 
 #[test]
 fn what_rotted_unseen_before_a_start_is_found_and_put_right_while_the_node_serves() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (layout, folders) = layout(base.path());
-    let mut nodes = Nodes::start(&folders, "threads", &FLAGS.concat());
-    let mut admin = client(&layout, 1);
+    let mut cluster = Cluster::of(3).flags(FLAGS).started();
+    let mut admin = cluster.client(1);
     create_accounts(&mut admin);
     (0..BATCHES).for_each(|nth| send(&mut admin, nth));
-    let of_node =
-        |node: usize, name: &str| status(layout.nodes[node].address)["groups"][0][name].as_u64();
-    let all_have = |name, least| (0..folders.len()).all(|node| of_node(node, name) > least);
+    let of_node = |node: usize, name: &str| cluster.group(node)[name].as_u64();
+    let all_have = |name, least| (0..3).all(|node| of_node(node, name) > least);
     until("every node has chapters", || all_have("chapters", Some(1)));
     // Only a snapshot that begins after this point is certain to refer to these chapters.
-    let applied = (0..folders.len()).map(|node| of_node(node, "applied"));
+    let applied = (0..3).map(|node| of_node(node, "applied"));
     let (applied, mut sent) = (applied.max().flatten(), BATCHES);
     until("every node has a state with chapters", || {
         // With more transfers, the horizon would pass the first chapter.
@@ -198,21 +159,18 @@ fn what_rotted_unseen_before_a_start_is_found_and_put_right_while_the_node_serve
         }
         all_have("image", applied)
     });
-    nodes.kill();
-    let chapter = files(&folders[1], "chapter-")[0].clone();
+    cluster.kill_all();
+    let chapter = chapters(&cluster.folder_of(1)).remove(0);
     let was = flip(&chapter, 12_345);
-    hide_the_change(&folders[1], 0, &chapter);
-    drop(nodes);
-    let _nodes = Nodes::start(&folders, "threads", &FLAGS.concat());
+    hide_the_change(&cluster.folder_of(1), 0, &chapter);
+    cluster.start_all("");
     send(&mut admin, sent);
     until("the node has repaired its chapter", || {
-        let said = try_status(layout.nodes[1].address);
-        said.is_some_and(|said| said["counters"]["chapters_repaired"].as_u64() > Some(0))
+        cluster.status(1)["counters"]["chapters_repaired"].as_u64() > Some(0)
     });
     assert_eq!(byte_at(&chapter, 12_345), was);
     until("all replicas are level", || {
-        let group = |node: usize| status(layout.nodes[node].address)["groups"][0].clone();
-        let (one, mended) = (group(0), group(1));
-        one["applied"] == mended["applied"] && one["digest"] == mended["digest"]
+        let (one, mended) = (cluster.group(0), cluster.group(1));
+        !one.is_null() && one["applied"] == mended["applied"] && one["digest"] == mended["digest"]
     });
 }

@@ -13,7 +13,8 @@ use ledger::transaction::{Answer, OpenFilter, Reserve, State, number};
 use ledger::transfer::{Transfer, TransferFlags};
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::processes::{Nodes, layout_of, until};
+use crate::cluster::Cluster;
+use crate::processes::until;
 
 const GROUPS: u64 = 4;
 const CLIENTS: u128 = 4;
@@ -120,9 +121,8 @@ fn create_accounts(admin: &LedgerClient) {
 
 #[test]
 fn a_chain_over_groups_is_whole_or_absent_whoever_is_killed() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (layout, folders) = layout_of(base.path(), GROUPS);
-    let mut nodes = Nodes::start(&folders, "threads", &[]);
+    let mut cluster = Cluster::of(3).groups(GROUPS as u32).started();
+    let layout = cluster.layout();
     let connect = || loop {
         match LedgerClient::new(layout.clone()) {
             Ok(client) => return client,
@@ -149,8 +149,7 @@ fn a_chain_over_groups_is_whole_or_absent_whoever_is_killed() {
                 );
                 std::thread::yield_now();
             }
-            let node = 1 + kill % folders.len();
-            nodes.kill_one(node, &folders[node - 1], "threads");
+            cluster.start(kill % 3, "");
             kills.fetch_add(1, Ordering::AcqRel);
         }
         payers
@@ -163,9 +162,8 @@ fn a_chain_over_groups_is_whole_or_absent_whoever_is_killed() {
 
 #[test]
 fn a_reservation_that_its_gateway_has_left_is_given_back() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (layout, folders) = layout_of(base.path(), GROUPS);
-    let _nodes = Nodes::start(&folders, "threads", &[]);
+    let cluster = Cluster::of(3).groups(GROUPS as u32).started();
+    let layout = cluster.layout();
     let admin = LedgerClient::new(layout.clone()).expect("a client");
     create_accounts(&admin);
     // Only the chain's last transfer is reserved. The deciding group never hears of the chain.

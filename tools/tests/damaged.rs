@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use engine::clock::SystemClock;
-use engine::{Client, GroupId, Layout, NodeAddress};
+use engine::{Client, GroupId};
 use ledger::account::Account;
 use ledger::instruction::operation;
 use serde_json::Value;
@@ -19,25 +19,13 @@ use wal::archive::{FileKind, Name};
 use wal::inspect::{self, FileStatus};
 use zerocopy::IntoBytes;
 
-use crate::ports::free_address;
-use crate::processes::{Nodes, PATIENCE, client, quorate, transfers, until};
+use crate::cluster::Cluster;
+use crate::processes::{CLUSTER, PATIENCE, quorate, transfers, until};
 
-const CLUSTER: u64 = 5;
-
-/// Formats the folder of a single-node cluster with two cores and two groups.
-fn format(dir: &Path, cluster: u64) -> (Layout, String) {
-    let address = free_address(2);
-    let dir = dir.display().to_string();
-    let (cluster_id, node) = (cluster.to_string(), format!("1={address}"));
-    let mut flags = vec!["format", "--data-dir", &dir, "--cluster", &cluster_id];
-    flags.extend([
-        "--node", "1", "--nodes", &node, "--cores", "2", "--groups", "2",
-    ]);
-    flags.extend(["--segment", "4MiB", "--preallocate", "16MiB"]);
-    let status = quorate(&flags).status();
-    assert!(status.expect("the binary runs").success());
-    let nodes = vec![NodeAddress { id: 1, address }];
-    (Layout::new(cluster, nodes, 2, 2), dir)
+/// Starts a single-node cluster with two cores and two groups.
+fn start(id: u64, flags: &str) -> Cluster {
+    let plan = Cluster::of(1).id(id).cores(2).groups(2).flags(flags);
+    plan.format_flags("--preallocate 16MiB").started()
 }
 
 /// Sends `count` transfers to a group in one request, with ids from `first`.
@@ -77,16 +65,10 @@ fn archived(dir: &Path, kind: FileKind) -> Vec<Name> {
 
 /// Runs a node until its folder has files of every kind, kills the node, and returns the folder.
 fn written(base: &Path) -> PathBuf {
-    let dir = base.join("written");
-    let (layout, folder) = format(&dir, CLUSTER);
-    let flags = [
-        ["--keep-history", "1GiB"],
-        ["--snapshot-after", "2MiB"],
-        ["--log-keep", "4MiB"],
-        ["--log-max", "64MiB"],
-    ];
-    let mut nodes = Nodes::start(&[folder], "threads", &flags.concat());
-    let mut client = client(&layout, 1);
+    let flags = "--keep-history 1GiB --snapshot-after 2MiB --log-keep 4MiB --log-max 64MiB";
+    let mut cluster = start(CLUSTER, flags);
+    let dir = cluster.folder_of(0);
+    let mut client = cluster.client(1);
     (0..2).for_each(|group| accounts(&mut client, group));
     let deadline = SystemClock.now().plus(PATIENCE.as_nanos() as u64);
     let mut next = 1;
@@ -107,8 +89,10 @@ fn written(base: &Path) -> PathBuf {
         let mut files = fs::read_dir(&archive).expect("an archive").flatten();
         !files.any(|file| file.path().extension().is_some())
     });
-    nodes.kill();
-    dir
+    cluster.kill(0);
+    let kept = base.join("written");
+    fs::rename(dir, &kept).expect("one file system");
+    kept
 }
 
 /// Copies a folder by hard links. A file of the copy must therefore be replaced, and never modified
@@ -439,22 +423,13 @@ fn torn_and_foreign_logs(base: &Path, made: &Made) {
         ];
         refused(made, "E3006", &words);
     });
-    let (_, other) = format(&base.join("other"), CLUSTER + 1);
-    let other = Path::new(&other);
-    let mut nodes = Nodes::start(&[other.display().to_string()], "threads", &[]);
-    let deadline = SystemClock.now().plus(PATIENCE.as_nanos() as u64);
-    let is_begun = || {
+    let mut stranger = start(CLUSTER + 1, "");
+    let other = stranger.folder_of(0);
+    until("the other node writes", || {
         let first = fs::read(other.join("core-000").join(segment(0)));
         first.is_ok_and(|bytes| bytes.starts_with(b"QUORLOG"))
-    };
-    while !is_begun() {
-        assert!(
-            SystemClock.now() < deadline,
-            "the other node writes nothing"
-        );
-        std::thread::yield_now();
-    }
-    nodes.kill();
+    });
+    stranger.kill(0);
     with_copy(base, made, |made| {
         let path = made.used[0].clone();
         let slot = path.file_name().expect("a name").to_owned();

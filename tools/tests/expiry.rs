@@ -7,32 +7,21 @@ use ledger::instruction::operation;
 use serde_json::Value;
 use zerocopy::IntoBytes;
 
-use crate::history::{json, stored};
-use crate::processes::{
-    CLUSTER, Nodes, PATIENCE, addresses_of, client, create_accounts, large_transfers, layout,
-    output_of, quorate, status,
-};
+use crate::cluster::Cluster;
+use crate::history::stored;
+use crate::processes::{PATIENCE, count_found, create_accounts, large_transfers, status};
+use crate::shell::Shell;
 
 /// The number of transfers in a request, which take almost a mebibyte.
 const BATCH: u128 = 7_000;
 
 #[test]
 fn what_is_over_expires_from_the_store_and_its_objects_go() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (layout, folders) = layout(base.path());
-    let cold = format!("file://{}", base.path().join("cold").display());
-    let flags = [
-        ["--cold", &cold],
-        ["--cold-retention", "expire:8s"],
-        ["--cold-chores-every", "1s"],
-        ["--cold-grace", "12s"],
-        ["--cold-compression", "none"],
-        ["--snapshot-after", "4MiB"],
-        ["--log-keep", "4MiB"],
-        ["--log-max", "64MiB"],
-    ];
-    let mut nodes = Nodes::start(&folders, "threads", &flags.concat());
-    let mut admin = client(&layout, 1);
+    let flags = "--cold @cold --cold-retention expire:8s --cold-chores-every 1s --cold-grace 12s \
+                 --cold-compression none --snapshot-after 4MiB --log-keep 4MiB --log-max 64MiB";
+    let cluster = Cluster::of(3).flags(flags).started();
+    let cold = format!("file://{}", cluster.path("cold").display());
+    let mut admin = cluster.client(1);
     create_accounts(&mut admin);
     let deadline = SystemClock.now().plus(2 * PATIENCE.as_nanos() as u64);
     let mut sent = 0_u128;
@@ -51,7 +40,7 @@ fn what_is_over_expires_from_the_store_and_its_objects_go() {
         sent
     };
     // The test writes until the oldest segment has reached the store.
-    let is_there = || base.path().join("cold").join("v1").is_dir();
+    let is_there = || cluster.path("cold").join("v1").is_dir();
     let oldest = loop {
         send(&mut admin);
         if let Some(oldest) = is_there()
@@ -64,19 +53,15 @@ fn what_is_over_expires_from_the_store_and_its_objects_go() {
     };
     // The leader counts the segments that expire and are deleted while newer ones are stored.
     let counters = |name: &str| -> u64 {
-        let nodes = layout.nodes.iter().map(|node| status(node.address));
+        let nodes = cluster.addresses().into_iter().map(status);
         nodes
             .map(|status: Value| status["store"][name].as_u64().expect("a counter"))
             .sum()
     };
     let objects = || {
-        let segments = base.path().join("cold/v1/0000000000000000/segments");
+        let segments = cluster.path("cold/v1/0000000000000000/segments");
         let named = segments.read_dir().expect("a folder").flatten();
-        let mut names: Vec<String> = named
-            .map(|object| object.file_name().to_string_lossy().into_owned())
-            .collect();
-        names.sort_unstable();
-        names
+        Vec::from_iter(named.map(|object| object.file_name().to_string_lossy().into_owned()))
     };
     let first = format!("{:020}-{:020}-", oldest.0, oldest.1);
     let is_gone = || {
@@ -123,21 +108,15 @@ fn what_is_over_expires_from_the_store_and_its_objects_go() {
     assert!(read > 0, "the newest entries are in the log at least");
     // Only log entries expire. The transfers themselves can still be looked up.
     let count = send(&mut admin);
-    let ids: Vec<u8> = (0..count)
-        .flat_map(|nth| (1 + nth * BATCH).to_le_bytes())
-        .collect();
-    let found = admin.request(GroupId(0), operation::LOOKUP_TRANSFERS, ids);
-    assert_eq!(found.expect("a read").len(), count as usize * 128);
-    told_by_the_tool(&layout);
-    nodes.kill();
+    let found = count_found(&mut admin, (0..count).map(|nth| 1 + nth * BATCH));
+    assert_eq!(found, count as usize);
+    told_by_the_tool(&cluster.remote());
 }
 
 /// Checks that `quorate status` shows the store's counters as text and JSON, and that
 /// `quorate history` shows the gap.
-fn told_by_the_tool(layout: &engine::Layout) {
-    let (cluster, addresses) = (CLUSTER.to_string(), addresses_of(layout));
-    let asked = ["status", "--cluster", &cluster, "--addresses", &addresses];
-    let report = json(&asked);
+fn told_by_the_tool(shell: &Shell) {
+    let report = shell.document("status");
     let sum = |of: &dyn Fn(&Value) -> Option<u64>| -> u64 {
         let nodes = report["nodes"].as_array().expect("a list").iter();
         nodes.map(|node| of(node).expect("a number")).sum()
@@ -154,8 +133,7 @@ fn told_by_the_tool(layout: &engine::Layout) {
         sum(&|node| node["sealed"]["stored_entries"].as_u64()) > 0,
         "{report:#}"
     );
-    let output = output_of(&mut quorate(&asked));
-    let text = String::from_utf8(output.stdout).expect("text");
+    let text = shell.run("status").1;
     for said in [
         "entries stored",
         "bytes stored",
@@ -165,19 +143,8 @@ fn told_by_the_tool(layout: &engine::Layout) {
     ] {
         assert!(text.contains(said), "{said}: {text}");
     }
-    let asked = [
-        "history",
-        "--cluster",
-        &cluster,
-        "--addresses",
-        &addresses,
-        "--count",
-        "1",
-    ];
     // The command may ask a node that has not dropped the first entry yet.
-    let mut report = Value::Null;
-    crate::processes::until("a gap", || {
-        report = json(&asked);
+    let report = shell.until("history --count 1", |_, report| {
         report["gaps"][0].is_object()
     });
     let gap = &report["gaps"][0];

@@ -2,34 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use parquet::record::Field;
 use serde_json::json;
 
+use crate::cluster::Cluster;
 use crate::http::client::Http;
 use crate::http::{alone, flagged, open_accounts, transfer};
-use crate::processes::{Ends, output_of, quorate, until};
+use crate::processes::{Ends, files_below, output_of, quorate, until};
 
 pub(crate) type Row = BTreeMap<String, Field>;
-
-pub(crate) fn files(dir: &Path) -> Vec<PathBuf> {
-    let paths = fs::read_dir(dir)
-        .into_iter()
-        .flatten()
-        .map(|entry| entry.expect("it is readable").path());
-    let mut all = Vec::from_iter(paths.flat_map(|path| {
-        if path.is_dir() {
-            files(&path)
-        } else {
-            vec![path]
-        }
-    }));
-    all.sort();
-    all
-}
 
 fn open(file: &Path) -> SerializedFileReader<File> {
     SerializedFileReader::new(File::open(file).expect("it exists")).expect("it is Parquet")
@@ -45,7 +30,10 @@ pub(crate) fn rows_in(file: &Path) -> impl Iterator<Item = Row> + use<> {
 }
 
 fn rows(dir: &Path) -> Vec<Row> {
-    files(dir).iter().flat_map(|file| rows_in(file)).collect()
+    files_below(dir)
+        .iter()
+        .flat_map(|file| rows_in(file))
+        .collect()
 }
 
 /// Returns an id or an amount, whichever of its columns has it.
@@ -103,14 +91,14 @@ fn pay(http: &mut Http, ids: std::ops::Range<u64>) {
 
 #[test]
 fn the_nodes_and_the_store_give_the_same_files_and_a_second_export_adds_only_what_is_new() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let [store, lake, copy] = ["store", "lake", "copy"].map(|name| base.path().join(name));
+    let mut cluster = Cluster::of(1).groups(2).with_http().formatted();
+    let [store, lake, copy] = ["store", "lake", "copy"].map(|name| cluster.path(name));
     fs::create_dir(&store).expect("it is new");
     let store = format!("file://{}", store.display());
-    let (_node, address, api) = alone(base.path(), &["--cold", &store, "--cold-every", "50ms"]);
+    cluster.start(0, &format!("--cold {store} --cold-every 50ms"));
     let (mut http, nodes, store) = (
-        Http::to(api),
-        format!("--addresses={address}"),
+        Http::of(&cluster, 0),
+        format!("--addresses={}", cluster.at()),
         format!("--from={store}"),
     );
     open_accounts(&mut http);
@@ -133,7 +121,7 @@ fn the_nodes_and_the_store_give_the_same_files_and_a_second_export_adds_only_wha
     pay(&mut http, 6_003..6_100);
     assert!(export(&nodes, &lake).starts_with("wrote 97 new transfers"));
     assert_eq!(check(&lake), Vec::from_iter(10..6_100));
-    let newest = files(&lake.join("transfers"))
+    let newest = files_below(&lake.join("transfers"))
         .pop()
         .expect("there are files");
     fs::write(&newest, "damaged").expect("it is ours");
@@ -145,7 +133,7 @@ fn the_nodes_and_the_store_give_the_same_files_and_a_second_export_adds_only_wha
     });
     let follower = command(&store, &copy)
         .args(["--follow", "--every", "50ms"])
-        .env("TMPDIR", base.path())
+        .env("TMPDIR", cluster.folder())
         .spawn();
     let mut follower = Ends(follower.expect("the binary runs"));
     for ids in [6_100..6_110, 6_110..6_120] {
@@ -163,9 +151,8 @@ fn the_nodes_and_the_store_give_the_same_files_and_a_second_export_adds_only_wha
 
 #[test]
 fn balances_fit_the_transfers_under_load_and_another_history_is_refused() {
-    let [base, other] = [(); 2].map(|()| tempfile::tempdir().expect("a temporary folder"));
-    let ((_node, address, api), lake) = (alone(base.path(), &[]), base.path().join("lake"));
-    let mut http = Http::to(api);
+    let (cluster, mut http) = alone("");
+    let (address, lake) = (cluster.at(), cluster.path("lake"));
     open_accounts(&mut http);
     let mut next = 10;
     for _ in 0..3 {
@@ -180,8 +167,9 @@ fn balances_fit_the_transfers_under_load_and_another_history_is_refused() {
         check(&lake);
     }
     export(&format!("--addresses={address}"), &lake);
-    let (_other, address, api) = alone(other.path(), &[]);
-    open_accounts(&mut Http::to(api));
+    let (other, mut http) = alone("");
+    let address = other.at();
+    open_accounts(&mut http);
     assert!(export(&format!("--addresses={address}"), &lake).contains("E3014"));
     assert_eq!(check(&lake), Vec::from_iter(10..u128::from(next)));
 }
@@ -190,9 +178,8 @@ fn balances_fit_the_transfers_under_load_and_another_history_is_refused() {
 fn each_day_has_its_own_files() {
     const DAY: u64 = 86_400_000_000_000;
     const NEW_YEAR_2020: u64 = 18_262 * DAY;
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let ((_node, address, api), lake) = (alone(base.path(), &[]), base.path().join("lake"));
-    let mut http = Http::to(api);
+    let (cluster, mut http) = alone("");
+    let (address, lake) = (cluster.at(), cluster.path("lake"));
     let mut import = |path, mut event: serde_json::Value, time: u64| {
         event["timestamp"] = (NEW_YEAR_2020 + time).to_string().into();
         assert_eq!(
@@ -220,6 +207,6 @@ fn each_day_has_its_own_files() {
             "transfers/group=0/day=2020-{day}/{first:020}.parquet"
         ))
     };
-    assert_eq!(files(&lake.join("transfers")), expected.map(path));
+    assert_eq!(files_below(&lake.join("transfers")), expected.map(path));
     assert_eq!(check(&lake).len(), 5);
 }

@@ -9,15 +9,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use engine::clock::SystemClock;
-use engine::{Client, GroupId, Layout};
+use engine::{Client, GroupId};
 use ledger::instruction::operation;
 use serde_json::Value;
 use zerocopy::IntoBytes;
 
+use crate::cluster::Cluster;
 use crate::processes::{
-    CLUSTER, Nodes, PATIENCE, addresses_of, client, create_accounts, create_transfers,
-    large_transfers, layout, output_of, quorate, status, until,
+    PATIENCE, count_found, create_accounts, create_transfers, eventually, large_transfers,
+    output_of, quorate, status, until,
 };
+use crate::shell::words;
 
 /// The number of transfers in a request, which take about a mebibyte.
 const BATCH: u128 = 8_000;
@@ -40,8 +42,8 @@ pub(crate) fn stored(cold: &str) -> Vec<(u64, u64)> {
 }
 
 /// Returns the first and last index of each sealed segment on a node's disk.
-fn sealed(dir: &str) -> BTreeMap<u64, u64> {
-    let archive = Path::new(dir).join("core-000").join("archive");
+fn sealed(dir: &Path) -> BTreeMap<u64, u64> {
+    let archive = dir.join("core-000/archive");
     let files = std::fs::read_dir(archive).expect("an archive");
     let paths = files.map(|file| file.expect("a file").path());
     let sealed = paths.filter(|path| path.to_string_lossy().contains("/sealed-"));
@@ -55,42 +57,45 @@ fn sealed(dir: &str) -> BTreeMap<u64, u64> {
 }
 
 /// The cluster of one test run, with the address of its object store and the path of its key file.
-struct Run<'a> {
-    layout: &'a Layout,
-    folders: &'a [String],
-    cold: &'a str,
-    keys: &'a str,
+struct Run {
+    cluster: Cluster,
+    cold: String,
+    keys: String,
 }
 
-impl Run<'_> {
-    fn start(&self) -> Nodes {
-        let flags = [
-            ["--cold", self.cold],
-            ["--cold-keys", self.keys],
-            ["--cold-compression", "lz4"],
-            ["--cold-chores-every", "1s"],
-            ["--snapshot-after", "4MiB"],
-            ["--log-keep", "4MiB"],
-            ["--log-max", "64MiB"],
-        ];
-        Nodes::start(self.folders, "threads", &flags.concat())
+impl Run {
+    /// Starts a cluster with the store at this address, which may have the short form of [`words`].
+    fn start(cold: &str) -> Self {
+        let flags = format!(
+            "--cold {cold} --cold-keys keys --cold-compression lz4 --cold-chores-every 1s \
+             --snapshot-after 4MiB --log-keep 4MiB --log-max 64MiB"
+        );
+        let mut cluster = Cluster::of(3).flags(&flags).formatted();
+        let keys = cluster.path("keys").display().to_string();
+        std::fs::write(&keys, format!("first {}\n", "3c".repeat(32))).expect("a file");
+        cluster.start_all("");
+        let cold = words(cluster.folder(), cold).concat();
+        Self {
+            cluster,
+            cold,
+            keys,
+        }
     }
 
     /// Runs several rounds that write until another segment is stored, kill all nodes with SIGKILL,
     /// check their files and restart them. Then reads the entire history back.
-    fn go(&self, is_there: &dyn Fn() -> bool) {
-        let mut nodes = self.start();
-        let mut admin = client(self.layout, 1);
+    fn go(&mut self, is_there: &dyn Fn() -> bool) {
+        let mut admin = self.cluster.client(1);
         create_accounts(&mut admin);
         // A store without a moment is no backup yet, and `cold verify` says so.
         until("the first moment", || {
-            is_there() && verify(self.cold, self.keys)["intact"] == true
+            is_there() && verify(&self.cold, &self.keys)["intact"] == true
         });
         let mut sent = 0_u128;
         for round in 1..=ROUNDS {
             let count = || {
                 if is_there() {
-                    stored(self.cold).len()
+                    stored(&self.cold).len()
                 } else {
                     0
                 }
@@ -113,19 +118,17 @@ impl Run<'_> {
                     break;
                 }
             }
-            nodes.kill();
-            check(self.cold, self.keys, self.folders);
-            nodes = self.start();
+            self.cluster.kill_all();
+            check(&self.cold, &self.keys, &self.cluster);
+            self.cluster.start_all("");
         }
         let ids: Vec<u128> = (0..sent).map(|batch| 1 + batch * BATCH).collect();
-        let body: Vec<u8> = ids.iter().flat_map(|id| id.to_le_bytes()).collect();
-        let found = admin.request(GroupId(0), operation::LOOKUP_TRANSFERS, body);
-        assert_eq!(found.expect("a read").len(), ids.len() * 128);
+        assert_eq!(count_found(&mut admin, ids.clone()), ids.len());
         self.read_back(&mut admin, &ids);
         let sent = self.copies_go(&mut admin, sent);
         self.read_from_store(&mut admin, sent);
-        nodes.kill();
-        check(self.cold, self.keys, self.folders);
+        self.cluster.kill_all();
+        check(&self.cold, &self.keys, &self.cluster);
     }
 
     /// Reads the log from its first entry, and checks that it has no gap and contains every
@@ -155,18 +158,7 @@ impl Run<'_> {
             "{ids:?}, {found:?}"
         );
         // `quorate history` also reads the log from its first entry.
-        let addresses = addresses_of(self.layout);
-        let cluster = CLUSTER.to_string();
-        let asked = [
-            "history",
-            "--cluster",
-            &cluster,
-            "--addresses",
-            &addresses,
-            "--count",
-            "5",
-        ];
-        let report = json(&asked);
+        let report = self.cluster.remote().document("history --count 5");
         assert_eq!(
             report["entries"].as_array().map(Vec::len),
             Some(5),
@@ -181,9 +173,13 @@ impl Run<'_> {
     fn copies_go(&self, admin: &mut Client, mut sent: u128) -> u128 {
         let deadline = SystemClock.now().plus(PATIENCE.as_nanos() as u64);
         loop {
-            let upto = stored(self.cold).last().map_or(0, |one| one.1);
-            let kept = |dir: &String| sealed(dir).values().any(|last| *last <= upto);
-            if !self.folders.iter().any(kept) {
+            let upto = stored(&self.cold).last().map_or(0, |one| one.1);
+            let kept = |node| {
+                sealed(&self.cluster.folder_of(node))
+                    .values()
+                    .any(|last| *last <= upto)
+            };
+            if !(0..3).any(kept) {
                 return sent;
             }
             assert!(
@@ -204,8 +200,7 @@ impl Run<'_> {
         for sent in sent.. {
             let told = admin.history(GroupId(0), 1).expect("it is kept");
             assert_eq!(told.entries.first().map(|entry| entry.index), Some(1));
-            let nodes = self.layout.nodes.iter();
-            let reports: Vec<Value> = nodes.map(|node| status(node.address)).collect();
+            let reports = Vec::from_iter(self.cluster.addresses().into_iter().map(status));
             let sum = |part: &str, name: &str| -> u64 {
                 let of = |report: &Value| report[part][name].as_u64().expect("a counter");
                 reports.iter().map(of).sum()
@@ -223,40 +218,20 @@ impl Run<'_> {
 /// Waits until the number of stored segments rises above `seen`, or above a lower number left by a
 /// merge.
 fn await_more(count: &impl Fn() -> usize, mut seen: usize, round: usize) {
-    let deadline = SystemClock.now().plus(PATIENCE.as_nanos() as u64);
-    loop {
+    eventually(|| {
         let now = count();
-        if now > seen {
-            return;
-        }
         seen = seen.min(now);
-        assert!(
-            SystemClock.now() < deadline,
-            "round {round}: nothing reaches the store"
-        );
-        std::thread::yield_now();
-    }
-}
-
-/// Writes a key file into `base`, and returns its path.
-fn keys(base: &Path) -> String {
-    let keys = base.join("keys").display().to_string();
-    std::fs::write(&keys, format!("first {}\n", "3c".repeat(32))).expect("a file");
-    keys
+        (now > seen)
+            .then_some(())
+            .ok_or(format!("round {round}: nothing reaches the store"))
+    });
 }
 
 #[test]
 fn a_kill_while_nodes_seal_and_store_leaves_every_entry_within_reach() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (layout, folders) = layout(base.path());
-    let cold = format!("file://{}", base.path().join("cold").display());
-    let run = Run {
-        layout: &layout,
-        folders: &folders,
-        cold: &cold,
-        keys: &keys(base.path()),
-    };
-    run.go(&|| base.path().join("cold").is_dir());
+    let mut run = Run::start("@cold");
+    let store = run.cluster.path("cold");
+    run.go(&|| store.is_dir());
 }
 
 /// Runs the kill test against every S3 server in `QUORATE_S3`, with the credentials from the
@@ -269,17 +244,9 @@ fn a_kill_while_nodes_seal_and_store_in_a_bucket_leaves_every_entry_within_reach
     };
     for server in servers.split_whitespace() {
         println!("at {server}");
-        let base = tempfile::tempdir().expect("a temporary folder");
-        let (layout, folders) = layout(base.path());
         let (place, options) = server.split_once('?').unwrap_or((server, ""));
         let cold = format!("{place}/nodes-{}?{options}", std::process::id());
-        let run = Run {
-            layout: &layout,
-            folders: &folders,
-            cold: &cold,
-            keys: &keys(base.path()),
-        };
-        run.go(&|| true);
+        Run::start(&cold).go(&|| true);
     }
 }
 
@@ -289,7 +256,7 @@ fn verify(cold: &str, keys: &str) -> Value {
 
 /// Checks that the stored segments are intact and contiguous from index 1, and that each node's
 /// sealed segments and log continue them without a gap.
-fn check(cold: &str, keys: &str, folders: &[String]) {
+fn check(cold: &str, keys: &str, cluster: &Cluster) {
     let report = verify(cold, keys);
     assert_eq!(report["intact"], true, "{report}");
     let stored = stored(cold);
@@ -298,11 +265,12 @@ fn check(cold: &str, keys: &str, folders: &[String]) {
         stored.windows(2).all(|pair| pair[0].1 + 1 == pair[1].0),
         "{stored:?}"
     );
-    for dir in folders {
+    for node in 0..3 {
+        let dir = &cluster.folder_of(node).display().to_string();
         let report = json(&["inspect", "integrity", dir]);
         assert_eq!(report["intact"], true, "{report}");
         let mut next = stored.last().map_or(1, |one| one.1 + 1);
-        for (first, last) in sealed(dir) {
+        for (first, last) in sealed(Path::new(dir)) {
             if first <= next {
                 next = next.max(last + 1);
             }

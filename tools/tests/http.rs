@@ -8,16 +8,13 @@ mod regions;
 pub(crate) mod roles;
 mod waiting;
 
-use std::net::SocketAddr;
-use std::path::Path;
 use std::process::Stdio;
 
 use serde_json::{Value, json};
 
 use self::client::{Http, JSON, column};
-use crate::operator::format;
-use crate::ports::free_address;
-use crate::processes::{Nodes, layout_of, output_of, quorate, until};
+use crate::cluster::Cluster;
+use crate::processes::{output_of, quorate, until};
 
 pub(crate) fn transfer(id: u64, (debit, credit): (u64, u64), amount: u64, ledger: u32) -> Value {
     json!({
@@ -39,25 +36,11 @@ pub(crate) fn open_accounts<S: std::io::Read + std::io::Write>(http: &mut Http<S
     assert_eq!(http.write("/v1/accounts", &json!(accounts)), ["created"; 4]);
 }
 
-fn start(folder: &str, more: &[&str]) -> (Nodes, SocketAddr) {
-    let api = free_address(1);
-    let flag = format!("--http={api}");
-    (
-        Nodes::start(
-            &[folder.to_owned()],
-            "threads",
-            &[&[&flag[..]], more].concat(),
-        ),
-        api,
-    )
-}
-
-/// Formats and starts a single node with two groups. Returns it, its address, and that of its API.
-pub(crate) fn alone(base: &Path, more: &[&str]) -> (Nodes, SocketAddr, SocketAddr) {
-    let (folder, address) = (base.join("node"), free_address(1));
-    format(&folder, "1", &format!("1={address}"), &["--groups", "2"]);
-    let (node, api) = start(&folder.display().to_string(), more);
-    (node, address, api)
+/// Starts a single node with two groups and these further flags, and connects to its API.
+pub(crate) fn alone(flags: &str) -> (Cluster, Http) {
+    let cluster = Cluster::of(1).groups(2).flags(flags).with_http().started();
+    let http = Http::of(&cluster, 0);
+    (cluster, http)
 }
 
 /// Checks the lists after the writes of the next test.
@@ -85,14 +68,8 @@ fn check_lists(http: &mut Http) {
 
 #[test]
 fn any_node_serves_every_operation() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let nodes = Vec::from_iter(
-        layout_of(base.path(), 2)
-            .1
-            .iter()
-            .map(|folder| start(folder, &[])),
-    );
-    let [mut one, mut two, mut three] = [0, 1, 2].map(|at| Http::to(nodes[at].1));
+    let cluster = Cluster::of(3).groups(2).with_http().started();
+    let [mut one, mut two, mut three] = [0, 1, 2].map(|node| Http::of(&cluster, node));
     open_accounts(&mut one);
     let exchange = json!([
         flagged(transfer(10, (1, 2), 50, 1), "linked"),
@@ -157,16 +134,10 @@ fn any_node_serves_every_operation() {
 
 #[test]
 fn a_timeout_says_that_the_outcome_is_unknown_and_a_repetition_pays_nothing_twice() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let mut nodes = Vec::from_iter(
-        layout_of(base.path(), 1)
-            .1
-            .iter()
-            .map(|folder| start(folder, &[])),
-    );
-    let (mut one, mut two) = (Http::to(nodes[0].1), Http::to(nodes[1].1));
+    let mut cluster = Cluster::of(3).with_http().started();
+    let (mut one, mut two) = (Http::of(&cluster, 0), Http::of(&cluster, 1));
     open_accounts(&mut one);
-    nodes.pop();
+    cluster.kill(2);
     let payment = json!([transfer(10, (1, 2), 50, 1)]);
     let (status, problem) = one.ask(
         "POST /v1/transfers?copies=3&timeout_ms=1000",
@@ -189,9 +160,7 @@ fn a_timeout_says_that_the_outcome_is_unknown_and_a_repetition_pays_nothing_twic
 
 #[test]
 fn mistakes_and_web_pages_are_refused_with_their_cause_and_change_nothing() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (_node, _, api) = alone(base.path(), &[]);
-    let mut http = Http::to(api);
+    let (cluster, mut http) = alone("");
     open_accounts(&mut http);
     let (pay, valid) = (
         "POST /v1/transfers",
@@ -247,13 +216,12 @@ fn mistakes_and_web_pages_are_refused_with_their_cause_and_change_nothing() {
 
 #[test]
 fn without_tls_the_api_listens_only_on_the_loopback() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    format(folder.path(), "1", &format!("1={}", free_address(1)), &[]);
-    let open = format!("0.0.0.0:{}", free_address(1).port());
+    let cluster = Cluster::of(1).formatted();
+    let open = format!("0.0.0.0:{}", cluster.ports[0].http.port());
     for verb in [&["start"][..], &["config", "check"]] {
         let mut command = quorate(verb);
         command
-            .env("QUORATE_DATA_DIR", folder.path())
+            .env("QUORATE_DATA_DIR", cluster.folder_of(0))
             .env("QUORATE_HTTP", &open);
         let output = output_of(command.stderr(Stdio::piped()));
         assert!(
@@ -265,12 +233,10 @@ fn without_tls_the_api_listens_only_on_the_loopback() {
 
 #[test]
 fn requests_beyond_the_memory_of_their_kind_get_429_and_payments_go_on() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (_node, _, api) = alone(base.path(), &[]);
-    let mut http = Http::to(api);
+    let (cluster, mut http) = alone("");
     open_accounts(&mut http);
     let announce = || {
-        let mut http = Http::to(api);
+        let mut http = Http::of(&cluster, 0);
         let headers = format!(
             "{JSON}Expect: 100-continue\r\nContent-Length: {}\r\n",
             8 << 20
@@ -295,9 +261,7 @@ fn requests_beyond_the_memory_of_their_kind_get_429_and_payments_go_on() {
 
 #[test]
 fn pages_events_and_the_command_give_the_same_complete_stream() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (_node, address, api) = alone(base.path(), &[]);
-    let mut http = Http::to(api);
+    let (cluster, mut http) = alone("");
     open_accounts(&mut http);
     let payments = (10..60).map(|id| match id % 3 {
         0 => transfer(id, (1, 2), id, 1),
@@ -325,7 +289,7 @@ fn pages_events_and_the_command_give_the_same_complete_stream() {
     );
 
     let command = |more: &[&str]| {
-        let mut command = quorate(&["changes", "--addresses", &address.to_string()]);
+        let mut command = quorate(&["changes", "--addresses", &cluster.at()]);
         let output = output_of(command.args(more).stderr(Stdio::piped()));
         let lines = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
         let lines = Vec::from_iter(lines.map(|line| line.expect("it is JSON")));
@@ -340,7 +304,7 @@ fn pages_events_and_the_command_give_the_same_complete_stream() {
     assert_eq!(lines, paged);
     assert!(command(&[]).1.contains("only the changes of group 0 of 2"));
 
-    let (mut events, mut poll) = (Http::to(api), Http::to(api));
+    let (mut events, mut poll) = (Http::of(&cluster, 0), Http::of(&cluster, 0));
     let headers = format!("Accept: text/event-stream\r\nLast-Event-ID: {cursor}\r\n");
     assert_eq!(events.ask("GET /v1/changes", &headers, "").0, 200);
     let line = format!("GET /v1/changes?wait_ms=60000&after={cursor}");

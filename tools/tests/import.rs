@@ -17,8 +17,9 @@ use serde_json::Value;
 use zerocopy::FromZeros;
 
 use crate::caller::{self, Caller, account, transfer};
+use crate::cluster::{Cluster, await_port};
 use crate::ports::free_address;
-use crate::processes::{CLUSTER, Ends, Nodes, addresses_of, layout_of, quorate, until};
+use crate::processes::{CLUSTER, Ends, quorate, until};
 
 /// The number of plain payments, which is more than fits into two requests.
 const PAYMENTS: u128 = 20_000;
@@ -27,23 +28,28 @@ const BATCH: usize = 8_000;
 /// The source of an import: a single replica that speaks TigerBeetle's protocol, and is killed when
 /// this value is dropped.
 pub(crate) struct Source {
-    _replica: Ends,
+    _ours: Option<Cluster>,
+    _theirs: Option<Ends>,
     address: SocketAddr,
 }
 
 impl Source {
     pub(crate) fn start(folder: &Path) -> Self {
-        let address = free_address(1);
-        let mut command = match std::env::var_os("REAL_TIGERBEETLE") {
-            Some(program) => of_theirs(&program.into(), folder, address),
-            None => of_ours(folder, address),
-        };
-        let replica = command.stdout(Stdio::null()).spawn();
-        let _replica = Ends(replica.expect("the server can be run"));
-        until("the source listens", || {
-            std::net::TcpStream::connect(address).is_ok()
-        });
-        Self { _replica, address }
+        let (mut ours, mut theirs, address) = (None, None, free_address(1));
+        if let Some(program) = std::env::var_os("REAL_TIGERBEETLE") {
+            let mut command = of_theirs(&program.into(), folder, address);
+            let replica = command.stdout(Stdio::null()).spawn();
+            theirs = Some(Ends(replica.expect("the server can be run")));
+        } else {
+            let flags = format!("--tigerbeetle {address}");
+            ours = Some(Cluster::of(1).id(caller::CLUSTER).flags(&flags).started());
+        }
+        await_port(address);
+        Self {
+            _ours: ours,
+            _theirs: theirs,
+            address,
+        }
     }
 
     /// Returns the command that imports from this source, without the flags for its target.
@@ -70,40 +76,6 @@ fn of_theirs(program: &PathBuf, folder: &Path, address: SocketAddr) -> Command {
     let mut command = Command::new(program);
     command.args(["start", &format!("--addresses={address}")]);
     command.arg(&file).stderr(Stdio::null());
-    command
-}
-
-fn of_ours(folder: &Path, address: SocketAddr) -> Command {
-    let (dir, cluster) = (
-        folder.join("source").display().to_string(),
-        caller::CLUSTER.to_string(),
-    );
-    let node = format!("1={}", free_address(1));
-    let format = [
-        "format",
-        "--data-dir",
-        &dir,
-        "--cluster",
-        &cluster,
-        "--node",
-        "1",
-    ];
-    let mut command = quorate(&format);
-    command.args(["--nodes", &node, "--segment", "4MiB"]);
-    assert!(command.status().expect("the binary runs").success());
-    let start = [
-        "start",
-        "--data-dir",
-        &dir,
-        "--io",
-        "threads",
-        "--reserve-transfers",
-        "0",
-    ];
-    let mut command = quorate(&start);
-    command
-        .args(["--tigerbeetle", &address.to_string()])
-        .env("QUORATE_LOG", "warn");
     command
 }
 
@@ -267,10 +239,9 @@ fn a_cluster_moves_in_with_its_history_however_often_it_is_interrupted() {
     let source = Source::start(base.path());
     let mut caller = source.caller(7);
     let sent = live(&mut caller);
-    let (layout, folders) = layout_of(base.path(), 2);
-    let _nodes = Nodes::start(&folders, "threads", &[]);
-    let addresses = addresses_of(&layout);
-    let client = LedgerClient::new(layout).expect("a client");
+    let cluster = Cluster::of(3).groups(2).started();
+    let addresses = cluster.at();
+    let client = LedgerClient::new(cluster.layout()).expect("a client");
 
     // Account 2 has two pending debits: one expires, and the other stays open.
     until("the short one has expired", || {
@@ -380,10 +351,9 @@ fn check(client: &LedgerClient, caller: &mut Caller) {
 fn what_is_no_source_and_what_is_no_place_to_move_in_is_told() {
     let base = tempfile::tempdir().expect("a temporary folder");
     let source = Source::start(base.path());
-    let (layout, folders) = layout_of(base.path(), 1);
-    let _nodes = Nodes::start(&folders, "threads", &[]);
-    let address = layout.nodes[0].address.to_string();
-    let client = LedgerClient::new(layout).expect("a client");
+    let cluster = Cluster::of(3).started();
+    let address = cluster.address(0).to_string();
+    let client = LedgerClient::new(cluster.layout()).expect("a client");
     assert!(newest(&client, 1).is_empty(), "the nodes have started");
     let empty = told(&mut import(&source, &address, &[]));
     assert_eq!(empty["error"]["code"], "E4085", "{empty}");

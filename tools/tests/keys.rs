@@ -14,7 +14,8 @@ use std::path::Path;
 use engine::GroupId;
 
 use self::bank::{Bank, MARK, files};
-use crate::processes::{Nodes, client, create_accounts, layout, try_status, until};
+use crate::cluster::Cluster;
+use crate::processes::{create_accounts, try_status, until};
 
 const KINDS: [&str; 5] = [
     "/segment-",
@@ -261,37 +262,30 @@ fn a_start_waits_for_the_key_service_a_running_node_does_without_and_no_key_show
 #[test]
 fn peers_replace_a_damaged_chapter_each_under_its_own_keys() {
     let bank = Bank::new();
-    let (layout, folders) = layout(bank.path());
-    let keys = format!("file:{}/k", bank.path().display());
-    let flags = [
-        "--keys",
-        &keys,
-        "--scrub-rate",
-        "32MiB",
-        "--snapshot-after",
-        "1MiB",
-    ];
-    let _nodes = Nodes::start(&folders, "threads", &flags);
-    let mut client = client(&layout, 1);
+    let flags = format!(
+        "--keys file:{}/k --scrub-rate 32MiB --snapshot-after 1MiB",
+        bank.path().display()
+    );
+    let cluster = Cluster::of(3).flags(&flags).started();
+    let mut client = cluster.client(1);
     create_accounts(&mut client);
     (0..10).for_each(|nth| bank::pay(&mut client, nth * bank::BATCH, bank::BATCH));
-    let chapter = |node| format!("node-{node}/core-000/archive/chapter-00000000-{:020}", 0);
+    let chapter = |node| {
+        cluster
+            .folder_of(node)
+            .join(format!("core-000/archive/chapter-00000000-{:020}", 0))
+    };
     until("all have a chapter", || {
-        (1..=3).all(|node| bank.path().join(chapter(node)).exists())
+        (0..3).all(|node| chapter(node).exists())
     });
-    let before = bank.read(&chapter(3));
-    assert!(before[100..200] != bank.read(&chapter(1))[100..200]);
-    bank.shell(&format!(
-        "printf damage | dd of={} bs=1 seek=70000 conv=notrunc status=none",
-        chapter(3)
-    ));
-    until("it is replaced", || {
-        bank.read(&chapter(3))[..48] != before[..48]
-    });
+    let read = |node| fs::read(chapter(node)).expect("it is there");
+    let before = read(2);
+    assert!(before[100..200] != read(0)[100..200]);
+    crate::corruption::flip(&chapter(2), 70_000);
+    until("it is replaced", || read(2)[..48] != before[..48]);
     until("the replicas agree", || {
-        let digest =
-            |at: usize| Some(try_status(layout.nodes[at].address)?["groups"][0]["digest"].clone());
-        digest(0).is_some() && digest(0) == digest(2)
+        let digest = |node| cluster.group(node)["digest"].clone();
+        !digest(0).is_null() && digest(0) == digest(2)
     });
 }
 

@@ -3,13 +3,14 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use bench::options::Io;
 use engine::{Client, GroupId};
 use ledger::account::Account;
 use ledger::instruction::operation;
-use ledger::transfer::Transfer;
 use zerocopy::FromBytes;
 
-use crate::processes::{Nodes, client, create_accounts, create_transfers, layout, transfers};
+use crate::cluster::Cluster;
+use crate::processes::{count_found, create_accounts, create_transfers, transfers};
 
 const ROUNDS: u64 = 4;
 const BATCH: u128 = 50;
@@ -24,19 +25,19 @@ fn load(mut client: Client, acknowledged: &AtomicU64, enough: &AtomicBool) {
     }
 }
 
-fn survives_kills(io: &str) {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (layout, folders) = layout(base.path());
+fn survives_kills(io: Io) {
     // One of the two drivers runs with `--accounts-dir`, which must not change any result.
-    let elsewhere = base.path().display().to_string();
-    let flags = ["--accounts-dir", elsewhere.as_str()];
-    let flags = if io == "threads" { &flags[..] } else { &[] };
-    let mut nodes = Nodes::start(&folders, io, flags);
-    let mut admin = client(&layout, 1);
+    let flags = if io == Io::Threads {
+        "--accounts-dir ."
+    } else {
+        ""
+    };
+    let mut cluster = Cluster::of(3).io(io).flags(flags).started();
+    let mut admin = cluster.client(1);
     create_accounts(&mut admin);
     let (acknowledged, enough) = (AtomicU64::new(0), AtomicBool::new(false));
     std::thread::scope(|scope| {
-        let loader = client(&layout, 2);
+        let loader = cluster.client(2);
         scope.spawn(|| load(loader, &acknowledged, &enough));
         for round in 1..=ROUNDS {
             let before = acknowledged.load(Ordering::Acquire);
@@ -44,23 +45,15 @@ fn survives_kills(io: &str) {
             while acknowledged.load(Ordering::Acquire) < before + 10 + 3 * round {
                 std::thread::yield_now();
             }
-            nodes.kill();
-            nodes = Nodes::start(&folders, io, flags);
+            cluster.start_all("");
         }
         enough.store(true, Ordering::Relaxed);
     });
     let count = u128::from(acknowledged.load(Ordering::Acquire)) * BATCH;
     let ids: Vec<u128> = (1..=count).collect();
     for ids in ids.chunks(8_000) {
-        let body: Vec<u8> = ids.iter().flat_map(|id| id.to_le_bytes()).collect();
-        let found = admin
-            .request(GroupId(0), operation::LOOKUP_TRANSFERS, body)
-            .expect("a read");
-        assert_eq!(
-            found.len(),
-            ids.len() * size_of::<Transfer>(),
-            "every acknowledged transfer is there"
-        );
+        let found = count_found(&mut admin, ids.iter().copied());
+        assert_eq!(found, ids.len(), "every acknowledged transfer is there");
     }
     let body = 1_u128.to_le_bytes().to_vec();
     let found = admin
@@ -72,10 +65,10 @@ fn survives_kills(io: &str) {
 
 #[test]
 fn acknowledged_transfers_survive_sigkill_under_glommio() {
-    survives_kills("glommio");
+    survives_kills(Io::Glommio);
 }
 
 #[test]
 fn acknowledged_transfers_survive_sigkill_under_threads() {
-    survives_kills("threads");
+    survives_kills(Io::Threads);
 }

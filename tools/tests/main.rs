@@ -10,6 +10,7 @@ mod books;
 #[allow(dead_code, reason = "the engine's tests need more of it")]
 mod caller;
 mod changes;
+mod cluster;
 mod cold_store;
 mod command_line;
 mod corruption;
@@ -42,7 +43,6 @@ mod older;
 mod operator;
 mod pages;
 mod peers;
-#[path = "../../engine/tests/ports.rs"]
 mod ports;
 mod prefault;
 mod processes;
@@ -54,6 +54,7 @@ mod restoring;
 mod roles;
 mod rules;
 mod secrets;
+mod shell;
 mod skipping;
 mod starved;
 mod stopped;

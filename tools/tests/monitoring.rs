@@ -16,13 +16,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use engine::{Client, Layout};
+use engine::Client;
 use serde_json::Value;
 
+use crate::cluster::{Cluster, Log};
 use crate::operator::format;
-use crate::ports::{free_address, free_nodes};
+use crate::ports::free_address;
 use crate::processes::{
-    self, CLUSTER, Ends, PATIENCE, create_transfers, large_transfers, output_of, quorate,
+    self, CLUSTER, Ends, PATIENCE, create_transfers, eventually, large_transfers, quorate,
 };
 
 /// A node that is started from a file of settings, and logs JSON into a file.
@@ -32,47 +33,19 @@ struct Node {
     dir: PathBuf,
 }
 
-/// Formats the folders `node-1`, `node-2` and so on below `base`, and returns the cluster's layout.
-fn cluster(base: &Path, nodes: u32, cores: u16, groups: u64) -> Layout {
-    let layout = Layout::new(CLUSTER, free_nodes(nodes, cores), cores, groups);
-    let more = [
-        "--cores",
-        &cores.to_string(),
-        "--groups",
-        &groups.to_string(),
-    ];
-    for node in &layout.nodes {
-        format(
-            &base.join(format!("node-{}", node.id)),
-            &node.id.to_string(),
-            &members(&layout),
-            &more,
-        );
-    }
-    layout
-}
-
-fn members(layout: &Layout) -> String {
-    let nodes = layout
-        .nodes
-        .iter()
-        .map(|node| format!("{}={}", node.id, node.address));
-    nodes.collect::<Vec<_>>().join(",")
-}
-
 impl Node {
-    fn start(base: &Path, id: u32, more: &str) -> Self {
-        Self::start_as(quorate(&[]), base, id, more, None)
+    fn start(cluster: &Cluster, id: usize, more: &str) -> Self {
+        Self::start_as(quorate(&[]), cluster, id, more, None)
     }
 
     fn start_as(
         mut command: Command,
-        base: &Path,
-        id: u32,
+        cluster: &Cluster,
+        id: usize,
         more: &str,
         stderr: Option<Stdio>,
     ) -> Self {
-        let (dir, admin) = (base.join(format!("node-{id}")), free_address(1));
+        let (dir, admin) = (cluster.folder_of(id - 1), cluster.ports[id - 1].admin);
         let (file, log) = (
             dir.with_extension("toml"),
             File::create(dir.with_extension("log")).expect("a file"),
@@ -137,9 +110,7 @@ impl Node {
     }
 
     fn log(&self) -> String {
-        let mut log = fs::read_to_string(self.dir.with_extension("log")).expect("text");
-        log.truncate(log.rfind('\n').unwrap_or(0));
-        log
+        Log::new(self.dir.with_extension("log")).text()
     }
 
     /// Waits until the node has logged an event with this name, and returns the latest such event.
@@ -156,32 +127,13 @@ impl Node {
     }
 }
 
-/// Calls `read` until its text contains all of `parts`, and returns that text. It pauses between
-/// calls to leave the processor to the nodes.
+/// Calls `read` until its text contains all of `parts`, and returns that text.
+#[track_caller]
 fn until_has(parts: &[&str], mut read: impl FnMut() -> String) -> String {
-    let deadline = engine::clock::SystemClock
-        .now()
-        .plus(PATIENCE.as_nanos() as u64);
-    loop {
-        let text = read();
-        if parts.iter().all(|part| text.contains(part)) {
-            return text;
-        }
-        assert!(
-            engine::clock::SystemClock.now() < deadline,
-            "{parts:?} are not all in:\n{text}"
-        );
-        std::thread::park_timeout(Duration::from_millis(100));
-    }
-}
-
-/// Runs a command, and returns its exit code and all its output.
-fn run(command: &mut Command) -> (Option<i32>, String) {
-    let output = output_of(command);
-    (
-        output.status.code(),
-        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
-    )
+    eventually(|| match read() {
+        text if parts.iter().all(|part| text.contains(part)) => Ok(text),
+        text => Err(format!("{parts:?} are not all in:\n{text}")),
+    })
 }
 
 /// Sends batch number `nth`, which has 1,000 transfers.

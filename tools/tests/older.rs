@@ -5,22 +5,17 @@
 //! a single one. `.ci/older` builds them.
 #![expect(clippy::print_stderr, reason = "what runs or is skipped is said")]
 
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::path::Path;
 
-use engine::{Client, GroupId, Layout, NodeAddress};
-use ledger::account::Account;
+use engine::{Client, GroupId};
 use ledger::filter::AccountFilter;
 use ledger::instruction::operation;
 use ledger::transfer::Transfer;
-use serde_json::Value;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
-use crate::operator::{Node, format_as};
-use crate::ports::free_address;
+use crate::cluster::Cluster;
 use crate::processes::{
-    CLUSTER, client, create_accounts, create_transfers, large_transfers, output_of, quorate,
-    try_status, until,
+    create_accounts, create_transfers, credits, files_below, large_transfers, quorate, until,
 };
 
 const BATCH: u128 = 8_000;
@@ -46,14 +41,12 @@ fn pay(client: &mut Client, batch: u128) {
 /// Checks the state after `batches` batches: the payee's balance, every transfer by its id, and the
 /// payee's ten oldest transfers.
 fn check(client: &mut Client, batches: u128) {
+    assert_eq!(credits(client), batches * BATCH);
     let mut read = |operation, body: &[u8]| {
         client
             .request(GroupId(0), operation, body.to_vec())
             .expect("an answer")
     };
-    let payee = read(operation::LOOKUP_ACCOUNTS, 2_u128.as_bytes());
-    let payee = Account::read_from_bytes(&payee).expect("the account");
-    assert_eq!(payee.credits_posted, batches * BATCH);
     let as_sent = |found: &[u8]| -> Vec<Transfer> {
         let found = <[Transfer]>::ref_from_bytes(found)
             .expect("transfers")
@@ -81,72 +74,45 @@ fn check(client: &mut Client, batches: u128) {
 }
 
 fn has_file(folder: &Path, part: &str) -> bool {
-    std::fs::read_dir(folder)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .any(|entry| {
-            let name = entry.file_name().to_string_lossy().into_owned();
-            name.contains(part) && !name.ends_with("partial") || has_file(&entry.path(), part)
-        })
+    files_below(folder).iter().any(|path| {
+        let path = path.to_string_lossy();
+        path.contains(part) && !path.ends_with("partial")
+    })
 }
 
 fn upgrade_from(older: &Path) {
     eprintln!("from {}", older.display());
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let nodes = [1, 2, 3].map(|id| NodeAddress {
-        id,
-        address: free_address(1),
-    });
-    let dirs: [PathBuf; 3] = nodes.map(|node| base.path().join(node.id.to_string()));
-    let program = |is_older: bool| {
-        let mut command = if is_older {
-            Command::new(older)
-        } else {
-            quorate(&[])
-        };
-        command.env("QUORATE_ADMIN", "none").stdout(Stdio::null());
-        command
-    };
-    let start = |at: usize, is_older| {
-        Node::start_as(program(is_older), &dirs[at], &["--image-after", "4MiB"])
-    };
-    let named = nodes
-        .map(|node| format!("{}={}", node.id, node.address))
-        .join(",");
-    for (node, dir) in nodes.iter().zip(&dirs) {
-        format_as(program(true), dir, &node.id.to_string(), &named, &[]);
-    }
-    let mut client = client(&Layout::new(CLUSTER, nodes.to_vec(), 1, 1), 1);
-    let running = [0, 1, 2].map(|at| start(at, true));
+    let plan = Cluster::of(3).program(older).flags("--image-after 4MiB");
+    let mut cluster = plan.started();
+    let mut client = cluster.client(1);
     create_accounts(&mut client);
     (0..BATCHES).for_each(|batch| pay(&mut client, batch));
     until("there are chapters and snapshots", || {
-        dirs.iter()
-            .all(|dir| has_file(dir, "chapter") && has_file(dir, "manifest"))
+        let mut dirs = (0..3).map(|node| cluster.folder_of(node));
+        dirs.all(|dir| has_file(&dir, "chapter") && has_file(&dir, "manifest"))
     });
-    drop(running);
+    cluster.kill_all();
 
-    let [mut first, _second] = [0, 1].map(|at| start(at, false));
+    let [mut first, _second] = [0, 1].map(|at| cluster.start_as(quorate(&[]), at, ""));
     check(&mut client, BATCHES);
-    let addresses = nodes.map(|node| node.address.to_string()).join(",");
-    let line = format!(
-        "upgrade --without 3 --timeout 2m --output json --cluster {CLUSTER} --addresses {addresses}"
-    );
-    let words: Vec<&str> = line.split(' ').collect();
-    let raised = output_of(&mut quorate(&words));
-    let raised: Value = serde_json::from_slice(&raised.stdout).expect("a document");
+    let raised = cluster
+        .remote()
+        .document("upgrade --without 3 --timeout 2m");
+    assert!(!raised.is_null());
     (BATCHES..2 * BATCHES).for_each(|batch| pay(&mut client, batch));
-    let state =
-        |at: usize| try_status(nodes[at].address).map(|told| told["groups"][0]["digest"].clone());
+    let state = |cluster: &Cluster, node| cluster.group(node)["digest"].clone();
     if raised["level_before"].as_u64() < raised["level"].as_u64() {
-        let _late = start(2, true);
+        cluster.start(2, "");
         first.says("protocol versions");
-        assert_ne!(state(2), state(0), "it was sent nothing");
+        assert_ne!(
+            state(&cluster, 2),
+            state(&cluster, 0),
+            "it was sent nothing"
+        );
     }
-    let _third = start(2, false);
+    cluster.start_as(quorate(&[]), 2, "");
     until("all have one state", || {
-        state(2).is_some_and(|own| state(0) == Some(own))
+        !state(&cluster, 2).is_null() && state(&cluster, 0) == state(&cluster, 2)
     });
     check(&mut client, 2 * BATCHES);
 }

@@ -1,86 +1,34 @@
 //! Tests everyday operation from the command line: host names, changed addresses, environment files
 //! and log lines.
 
-use std::io::{BufRead, BufReader, Lines};
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{ChildStderr, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use engine::{GroupId, Layout, NodeAddress};
 use ledger::account::Account;
 use ledger::instruction::operation;
 use net::client::ClientConnection;
+use rustix::process::Signal;
 use serde_json::Value;
 use zerocopy::IntoBytes;
 
+use crate::cluster::{Cluster, Node};
 use crate::ports::free_address;
-use crate::processes::{CLUSTER, Ends, client, create_accounts, quorate, signal, transfers, until};
+use crate::processes::{CLUSTER, create_accounts, outcome, output_of, quorate, transfers, until};
 
-/// A node's process, whose log lines the test reads from standard error.
-pub(crate) struct Node {
-    pub(crate) child: Ends,
-    log: Lines<BufReader<ChildStderr>>,
+/// Formats a node's folder with a list of nodes that a cluster of the testbed would not have.
+pub(crate) fn format(dir: &Path, node: &str, nodes: &str) {
+    format_as(quorate(&[]), dir, node, nodes);
 }
 
-impl Node {
-    pub(crate) fn start(dir: &Path, flags: &[&str]) -> Self {
-        Self::start_as(quorate(&[]), dir, flags)
-    }
-
-    /// Starts a node through `command`, which must run the `quorate` binary, directly or through a
-    /// wrapper.
-    pub(crate) fn start_as(mut command: Command, dir: &Path, flags: &[&str]) -> Self {
-        command.args(["start", "--io", "threads", "--reserve-transfers", "0"]);
-        command.arg("--data-dir").arg(dir).args(flags);
-        let mut child = command
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("the binary runs");
-        let log = child.stderr.take().expect("it is piped");
-        Self {
-            child: Ends(child),
-            log: BufReader::new(log).lines(),
-        }
-    }
-
-    /// Reads the log up to the next line that contains `part`, and returns that line.
-    pub(crate) fn says(&mut self, part: &str) -> String {
-        self.says_one_of(&[part])
-    }
-
-    /// Reads the log until the node has ended.
-    pub(crate) fn rest_of_log(&mut self) -> String {
-        Vec::from_iter(self.log.by_ref().map_while(Result::ok)).join("\n")
-    }
-
-    /// Reads the log up to the next line that contains any of `parts`, and returns that line.
-    pub(crate) fn says_one_of(&mut self, parts: &[&str]) -> String {
-        let mut before = Vec::new();
-        for line in &mut self.log {
-            let line = line.expect("the log is text");
-            if parts.iter().any(|part| line.contains(part)) {
-                return line;
-            }
-            before.push(line);
-        }
-        panic!("none of {parts:?} is in the log:\n{}", before.join("\n"));
-    }
-}
-
-/// Formats a node's folder by running `quorate format`.
-pub(crate) fn format(dir: &Path, node: &str, nodes: &str, more: &[&str]) {
-    format_as(quorate(&[]), dir, node, nodes, more);
-}
-
-pub(crate) fn format_as(mut command: Command, dir: &Path, node: &str, nodes: &str, more: &[&str]) {
+fn format_as(mut command: Command, dir: &Path, node: &str, nodes: &str) {
     let cluster = CLUSTER.to_string();
     let flags = ["--cluster", &cluster, "--node", node, "--segment", "4MiB"];
     command.args(["format", "--nodes", nodes]);
-    command.arg("--data-dir").arg(dir).args(flags).args(more);
-    let formatted = command.output().expect("the binary runs");
-    let told = String::from_utf8_lossy(&formatted.stderr);
-    assert!(formatted.status.success(), "{told}");
+    let (code, said) = outcome(command.arg("--data-dir").arg(dir).args(flags));
+    assert_eq!(code, Some(0), "{said}");
 }
 
 fn text(output: &Output) -> String {
@@ -94,42 +42,34 @@ pub(crate) fn lone(address: SocketAddr) -> Layout {
 
 #[test]
 fn the_log_says_who_and_why_from_the_start_to_the_end() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
-    let address = free_address(1);
-    format(dir.path(), "1", &format!("1={address}"), &[]);
-    let mut node = Node::start(dir.path(), &[]);
-    let start = node.says("starts: version");
+    let cluster = Cluster::of(1).started();
+    let (mut log, address) = (cluster.log(0), cluster.address(0));
+    let start = log.says("starts: version");
     assert!(start.contains(&format!("listens on {address}")), "{start}");
-    node.says("settings: driver Threads");
-    node.says("node 1: core 0 has read its log");
-    node.says("node 1, core 0: group 0: this node leads");
+    log.says("settings: driver Threads");
+    log.says("node 1: core 0 has read its log");
+    log.says("node 1, core 0: group 0: this node leads");
     let stranger = ClientConnection::connect(address, CLUSTER + 1, Duration::from_secs(60));
     assert!(stranger.is_err(), "it is for another cluster");
-    let refused = node.says("connection from 127.0.0.1 refused");
+    let refused = log.says("connection from 127.0.0.1 refused");
     assert!(refused.contains("another cluster"), "{refused}");
-    signal(node.child.0.id(), "-TERM");
-    node.says("node 1: has stopped");
+    cluster.signal(0, Signal::TERM);
+    log.says("node 1: has stopped");
 }
 
 /// Runs the command `verb` against the node at `address`, and returns its output.
-pub(crate) fn ask(verb: &str, cluster: u64, address: SocketAddr, output: &str) -> Output {
+fn ask(verb: &str, cluster: u64, address: SocketAddr, output: &str) -> Output {
     let mut command = quorate(&[verb, "--output", output]);
     let (cluster, place) = (cluster.to_string(), format!("localhost:{}", address.port()));
     command.args(["--cluster", &cluster, "--addresses", &place]);
-    let told = command
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .output();
-    told.expect("the binary runs")
+    output_of(&mut command)
 }
 
 #[test]
 fn a_wrong_cluster_number_is_told_with_its_origin_and_the_right_one() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
-    let address = free_address(1);
-    format(dir.path(), "1", &format!("1={address}"), &[]);
-    let mut node = Node::start(dir.path(), &[]);
-    node.says("this node leads");
+    let cluster = Cluster::of(1).started();
+    let (mut log, address) = (cluster.log(0), cluster.address(0));
+    log.says("this node leads");
     let wrong = CLUSTER + 1;
     for verb in ["status", "history"] {
         let told = ask(verb, wrong, address, "text");
@@ -154,13 +94,12 @@ fn a_wrong_cluster_number_is_told_with_its_origin_and_the_right_one() {
 
 #[test]
 fn status_and_the_log_say_that_the_log_is_full() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
-    let address = free_address(1);
-    format(dir.path(), "1", &format!("1={address}"), &[]);
     // Without snapshots the log is never truncated, so it fills its four files.
-    let flags = ["--snapshot-after", "0", "--log-max", "16MiB"];
-    let mut node = Node::start(dir.path(), &flags);
-    let mut writer = client(&lone(address), 1);
+    let cluster = Cluster::of(1)
+        .flags("--snapshot-after 0 --log-max 16MiB")
+        .started();
+    let (mut log, address) = (cluster.log(0), cluster.address(0));
+    let mut writer = cluster.client(1);
     create_accounts(&mut writer);
     writer.set_patience(Duration::from_secs(6));
     let refused = (0..).map(|nth| {
@@ -171,7 +110,7 @@ fn status_and_the_log_say_that_the_log_is_full() {
         refused.take(1_000).any(|answer| answer.is_err()),
         "it is full"
     );
-    let full = node.says("the log is full, writes are refused");
+    let full = log.says("the log is full, writes are refused");
     assert!(
         full.starts_with("error") && full.contains("--log-max"),
         "{full}"
@@ -194,17 +133,14 @@ fn status_and_the_log_say_that_the_log_is_full() {
 
 #[test]
 fn status_says_what_is_wrong_since_when_and_what_to_do() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
-    let address = free_address(1);
-    let more = ["--accounts-max", "2"];
-    format(dir.path(), "1", &format!("1={address}"), &more);
-    let mut node = Node::start(dir.path(), &[]);
-    node.says("this node leads");
+    let cluster = Cluster::of(1).format_flags("--accounts-max 2").started();
+    let (mut log, address) = (cluster.log(0), cluster.address(0));
+    log.says("this node leads");
     let status = |output: &str| ask("status", CLUSTER, address, output);
     let healthy = status("text");
     assert!(text(&healthy).starts_with("healthy: a single node"));
-    create_accounts(&mut client(&lone(address), 1));
-    let full = node.says("2 of at most 2 accounts, more are refused");
+    create_accounts(&mut cluster.client(1));
+    let full = log.says("2 of at most 2 accounts, more are refused");
     assert!(full.starts_with("error"), "{full}");
     let told = status("text");
     let said = text(&told);
@@ -226,25 +162,13 @@ fn status_says_what_is_wrong_since_when_and_what_to_do() {
     // The time is also given as a string, because it has more digits than JavaScript keeps.
     assert_eq!(trouble["since_ns_text"], since.to_string());
     let third = Account::new(3, 1, 1);
-    let refused = client(&lone(address), 2);
-    let refused = { refused }.request(
+    let refused = cluster.client(2).request(
         GroupId(0),
         operation::CREATE_ACCOUNTS,
         third.as_bytes().to_vec(),
     );
     assert!(refused.is_err(), "as status says");
-    let (cluster, place) = (CLUSTER.to_string(), address.to_string());
-    let raised = quorate(&[
-        "limits",
-        "--cluster",
-        &cluster,
-        "--addresses",
-        &place,
-        "--accounts-max",
-        "9",
-    ])
-    .status();
-    assert!(raised.expect("the binary runs").success());
+    cluster.remote().text("limits --accounts-max 9");
     let limits = text(&ask("limits", CLUSTER, address, "text"));
     assert!(
         limits.starts_with("group 0: 2 of 9 accounts, 0 of 281474976710656 transfers"),
@@ -262,20 +186,15 @@ fn nodes_are_found_by_name_and_at_changed_addresses() {
     // The list names node 1 by host name, and has spaces as people type them. Node 2 moves later.
     let nodes = format!("1=localhost:{}, 2={}, 3={}", old[0].port(), old[1], old[2]);
     for (dir, id) in dirs.iter().zip(["1", "2", "3"]) {
-        format(dir, id, &nodes, &[]);
+        format(dir, id, &nodes);
     }
     let names = std::fs::read_to_string(dirs[0].join("addresses.toml"));
     assert!(names.expect("it has a name").contains("localhost"));
-    let at = format!("2=localhost:{}", moved.port());
-    let listen = moved.to_string();
-    let mut running = Vec::new();
-    for (nth, dir) in dirs.iter().enumerate() {
-        let flags = ["--nodes", &at, "--listen", &listen];
-        let flags = if nth == 1 { &flags[..] } else { &flags[..2] };
-        running.push(Node::start(dir, flags));
-    }
-    running[0].says("node 2 is connected");
-    running[2].says("node 2 is connected");
+    let moves = format!("--nodes 2=localhost:{}", moved.port());
+    let flags = [&moves, &format!("{moves} --listen {moved}"), &moves];
+    let mut running = [0, 1, 2].map(|node| Node::start(&dirs[node], flags[node]));
+    running[0].log.says("node 2 is connected");
+    running[2].log.says("node 2 is connected");
     let places = format!("localhost:{}, {moved} ,{}", old[0].port(), old[2]);
     until("all are there", || {
         let mut command = quorate(&["status"]);
@@ -325,21 +244,29 @@ fn a_node_whose_name_gets_another_address_is_found_by_nodes_that_go_on_running()
         .zip(names)
         .map(|(id, (name, port))| format!("{id}={name}:{port}"));
     let nodes = nodes.collect::<Vec<_>>().join(",");
-    let start = |dir: &Path| Node::start_as(with_hosts(&hosts), dir, &[]);
+    let start = |dir: &Path| {
+        Node::start_as(
+            with_hosts(&hosts),
+            dir,
+            "--io threads --reserve-transfers 0",
+        )
+    };
     let dirs: Vec<_> = (1..=3).map(|id| base.path().join(id.to_string())).collect();
     for (dir, id) in dirs.iter().zip(["1", "2", "3"]) {
-        format_as(with_hosts(&hosts), dir, id, &nodes, &[]);
+        format_as(with_hosts(&hosts), dir, id, &nodes);
     }
     let mut running: Vec<Node> = dirs.iter().map(|dir| start(dir)).collect();
-    running[0].says("node 2 is connected");
-    running[2].says("node 2 is connected");
+    running[0].log.says("node 2 is connected");
+    running[2].log.says("node 2 is connected");
     // Node 2 restarts at another IP address, as a rescheduled container does.
     drop(running.remove(1));
     name("127.0.0.3");
     let (clock, mut moved) = (bench::clock::Clock::start(), start(&dirs[1]));
-    moved.says(&format!("listens on 127.0.0.3:{}", ports[1]));
+    moved
+        .log
+        .says(&format!("listens on 127.0.0.3:{}", ports[1]));
     for node in &mut running {
-        node.says("node 2 is connected");
+        node.log.says("node 2 is connected");
     }
     println!("found after {} ms", clock.now() / 1_000_000);
 }

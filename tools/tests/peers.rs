@@ -3,10 +3,10 @@
 
 use std::process::Output;
 
-use engine::NodeId;
 use serde_json::Value;
 
-use crate::processes::{CLUSTER, Nodes, client, create_accounts, layout, output_of, quorate};
+use crate::cluster::Cluster;
+use crate::processes::{CLUSTER, create_accounts, output_of, quorate};
 
 fn findings(addresses: &str, cluster: u64) -> (Output, Vec<Value>) {
     let mut doctor = quorate(&["doctor", "--watch", "10ms", "--peers", addresses]);
@@ -19,16 +19,10 @@ fn findings(addresses: &str, cluster: u64) -> (Output, Vec<Value>) {
 
 #[test]
 fn running_nodes_are_told_with_version_clock_round_trip_and_segments() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (layout, folders) = layout(base.path());
-    let _nodes = Nodes::start(&folders, "threads", &[]);
-    create_accounts(&mut client(&layout, 1));
+    let cluster = Cluster::of(3).started();
+    create_accounts(&mut cluster.client(1));
     // All three nodes are checked, but only a quorum is known to have started by this point.
-    let addresses: Vec<String> = (1..=3)
-        .filter_map(|node| layout.address_of(NodeId(node), 0))
-        .map(|address| address.to_string())
-        .collect();
-    let (_, peers) = findings(&addresses.join(","), CLUSTER);
+    let (_, peers) = findings(&cluster.at(), CLUSTER);
     assert_eq!(peers.len(), 3);
     let told = peers.iter().filter(|peer| {
         let evidence = peer["evidence"].as_str().expect("a text");
@@ -42,7 +36,7 @@ fn running_nodes_are_told_with_version_clock_round_trip_and_segments() {
         .all(|part| evidence.contains(part))
     });
     assert!(told.count() >= 2, "a quorum runs: {peers:?}");
-    let (output, strangers) = findings(&addresses.join(","), CLUSTER + 1);
+    let (output, strangers) = findings(&cluster.at(), CLUSTER + 1);
     assert_eq!(output.status.code(), Some(4));
     assert!(
         strangers

@@ -3,13 +3,11 @@
 
 use std::fs;
 
-use crate::operator::{format, lone};
-use crate::ports::free_address;
-use crate::processes::{
-    Nodes, client, create_accounts, create_transfers, layout, signal, transfers, until,
-};
+use bench::options::Io;
 
-const NODES: [u32; 3] = [1, 2, 3];
+use crate::cluster::{Cluster, Node};
+use crate::operator::format;
+use crate::processes::{create_accounts, create_transfers, quorate, transfers, until};
 
 /// The most anonymous memory that an empty, idle node may use, in bytes.
 const IDLE_BYTES: u64 = 100_000_000;
@@ -31,45 +29,37 @@ fn anonymous_bytes(pid: u32) -> u64 {
 
 #[test]
 fn an_idle_node_takes_little_and_one_that_is_told_to_touches_more_while_it_serves() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (layout, folders) = layout(base.path());
-    let mut admin = client(&layout, 1);
-    let mut nodes = Nodes::start_untold(&folders, "glommio");
+    let mut cluster = Cluster::of(3).io(Io::Glommio).formatted();
+    let mut admin = cluster.client(1);
+    // These nodes have the default settings for memory, unlike those that the cluster starts.
+    let start = |node| Node::start_as(quorate(&[]), &cluster.folder_of(node), "--io glommio");
+    let nodes = [0, 1, 2].map(start);
     create_accounts(&mut admin);
-    for node in NODES {
-        let bytes = anonymous_bytes(nodes.pid(node));
+    for (node, running) in (1..).zip(&nodes) {
+        let bytes = anonymous_bytes(running.process.child.id());
         eprintln!("idle node {node}: {} MB", bytes / 1_000_000);
         assert!(bytes < IDLE_BYTES, "node {node} takes {bytes} bytes");
     }
-    nodes.kill();
+    drop(nodes);
 
-    let told = TOLD.to_string();
-    let mut nodes = Nodes::start_told(&folders, "glommio", &told);
-    for node in NODES {
-        let pid = nodes.pid(node);
+    cluster.options.reserve = Some(TOLD);
+    cluster.start_all("");
+    for node in 0..3 {
+        let pid = cluster.pid(node);
         until("memory is touched", || anonymous_bytes(pid) >= TOLD_BYTES);
     }
     create_transfers(&mut admin, &transfers(1, 8_000));
     // Neither prefaulting nor waiting for load may delay the nodes' shutdown.
-    for node in NODES {
-        signal(nodes.pid(node), "-TERM");
-    }
-    assert!(nodes.end().all(|status| status.success()));
+    cluster.stop(&[0, 1, 2]);
 }
 
 #[test]
 fn a_node_that_is_to_touch_gigabytes_serves_before_it_has() {
     const MANY: u64 = 1 << 25;
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let address = free_address(1);
-    format(base.path(), "1", &format!("1={address}"), &[]);
-    let flags = [
-        "--reserve-transfers",
-        &MANY.to_string(),
-        "--transfer-memory=16GiB",
-    ];
-    let nodes = Nodes::spawn(&[base.path().display().to_string()], "threads", &flags);
-    create_accounts(&mut client(&lone(address), 1));
-    let bytes = anonymous_bytes(nodes.pid(1));
+    let mut cluster = Cluster::of(1).formatted();
+    cluster.options.reserve = Some(MANY);
+    cluster.start(0, "--transfer-memory=16GiB");
+    create_accounts(&mut cluster.client(1));
+    let bytes = anonymous_bytes(cluster.pid(0));
     assert!(bytes < MANY * 192, "{bytes} bytes were touched first");
 }

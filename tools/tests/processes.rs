@@ -1,11 +1,13 @@
-//! A test fixture that runs three nodes as real processes, for tests that kill or pause them.
+//! The small steps that tests of real processes share: commands, waits, clients and payments.
 
 use std::net::SocketAddr;
-use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Output, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use engine::clock::SystemClock;
+use bench::BenchError;
+use bench::testbed::{Attempt, poll};
 use engine::{Client, GroupId, Layout};
 use ledger::account::Account;
 use ledger::instruction::operation;
@@ -13,10 +15,9 @@ use ledger::transfer::Transfer;
 use net::client::ClientConnection;
 use net::inspect::{InspectHead, Topic};
 use serde_json::Value;
-use zerocopy::IntoBytes;
+use zerocopy::{FromBytes, IntoBytes};
 
 use crate::operator::format;
-use crate::ports::free_nodes;
 
 pub(crate) const CLUSTER: u64 = 5;
 
@@ -30,114 +31,6 @@ pub(crate) fn quorate(arguments: &[&str]) -> Command {
         .stdin(Stdio::null())
         .stdout(Stdio::null());
     command
-}
-
-/// The processes of some nodes, which are killed when this value is dropped.
-pub(crate) struct Nodes {
-    children: Vec<Child>,
-}
-
-impl Nodes {
-    /// Starts a process per folder, with the additional flags `more`. Prefaulting is off, because
-    /// the tests run many nodes at once.
-    pub(crate) fn start(folders: &[String], io: &str, more: &[&str]) -> Self {
-        Self::spawn(folders, io, &[&["--reserve-transfers", "0"], more].concat())
-    }
-
-    /// Starts a process per folder with default memory settings.
-    pub(crate) fn start_untold(folders: &[String], io: &str) -> Self {
-        Self::spawn(folders, io, &[])
-    }
-
-    /// Starts a process per folder that prefaults memory for the given number of transfers.
-    pub(crate) fn start_told(folders: &[String], io: &str, transfers: &str) -> Self {
-        Self::spawn(folders, io, &["--reserve-transfers", transfers])
-    }
-
-    /// Starts a process per folder with the flags `more`, and adds no memory settings.
-    pub(crate) fn spawn(folders: &[String], io: &str, more: &[&str]) -> Self {
-        let start = |dir: &String| {
-            let mut command = quorate(&["start", "--data-dir", dir, "--io", io]);
-            // Only warnings and errors are logged, so that the nodes do not drown the test's
-            // output.
-            command.args(more).env("QUORATE_LOG", "warn").spawn()
-        };
-        let children = folders
-            .iter()
-            .map(|dir| start(dir).expect("the binary runs"))
-            .collect();
-        Self { children }
-    }
-
-    /// Returns the process id of a node. Nodes are numbered from 1.
-    pub(crate) fn pid(&self, node: u32) -> u32 {
-        self.children[node as usize - 1].id()
-    }
-
-    /// Waits for the processes to exit after the test has signalled them, and yields their exit
-    /// statuses.
-    pub(crate) fn end(&mut self) -> impl Iterator<Item = ExitStatus> {
-        self.children
-            .iter_mut()
-            .map(|child| child.wait().expect("it is ours"))
-    }
-
-    /// Kills a node and starts it again. Nodes are numbered from 1.
-    pub(crate) fn kill_one(&mut self, node: usize, folder: &String, io: &str) {
-        let child = &mut self.children[node - 1];
-        child.kill().expect("it is ours");
-        child.wait().expect("it was killed");
-        let mut again = Self::start(std::slice::from_ref(folder), io, &[]);
-        *child = again.children.remove(0);
-    }
-
-    pub(crate) fn kill(&mut self) {
-        for child in &mut self.children {
-            child.kill().expect("it is ours");
-        }
-        for child in &mut self.children {
-            child.wait().expect("it was killed");
-        }
-    }
-}
-
-impl Drop for Nodes {
-    fn drop(&mut self) {
-        for child in &mut self.children {
-            // An error means that the process has already ended.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
-}
-
-/// Formats three nodes with one core and one group below `base`, and returns the layout and the
-/// folders.
-pub(crate) fn layout(base: &Path) -> (Layout, Vec<String>) {
-    layout_of(base, 1)
-}
-
-/// Formats three nodes with one core and `groups` groups below `base`, and returns the layout and
-/// the folders.
-pub(crate) fn layout_of(base: &Path, groups: u64) -> (Layout, Vec<String>) {
-    let nodes = free_nodes(3, 1);
-    let names: Vec<String> = nodes
-        .iter()
-        .map(|node| format!("{}={}", node.id, node.address))
-        .collect();
-    let mut folders = Vec::new();
-    for node in &nodes {
-        let dir = base.join(format!("node-{}", node.id)).display().to_string();
-        let more = ["--groups", &groups.to_string()];
-        format(
-            Path::new(&dir),
-            &node.id.to_string(),
-            &names.join(","),
-            &more,
-        );
-        folders.push(dir);
-    }
-    (Layout::new(CLUSTER, nodes, 1, groups), folders)
 }
 
 pub(crate) fn client(layout: &Layout, identity: u128) -> Client {
@@ -211,13 +104,37 @@ pub(crate) fn large_transfers(first: u128, count: u128) -> Vec<Transfer> {
 }
 
 /// Waits until a condition holds, for a minute at most.
+#[track_caller]
 pub(crate) fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = SystemClock.now().plus(60_000_000_000);
-    while !is_so() {
-        assert!(SystemClock.now() < deadline, "not within a minute: {what}");
-        // Without a pause, this loop would take a processor from the nodes for which it waits.
-        std::thread::park_timeout(Duration::from_millis(5));
+    let attempt = || Ok::<_, BenchError>(is_so().then_some(()).ok_or_else(String::new));
+    let found = poll(Duration::from_secs(60), Duration::from_millis(5), attempt);
+    assert!(found.is_ok(), "not within a minute: {what}");
+}
+
+/// Repeats an attempt until it finds something, and otherwise fails with its last error. The pauses
+/// suit attempts that start a process or read a file.
+#[track_caller]
+pub(crate) fn eventually<T>(mut attempt: impl FnMut() -> Attempt<T>) -> T {
+    let attempt = || Ok::<_, BenchError>(attempt());
+    match poll(PATIENCE, Duration::from_millis(50), attempt) {
+        Ok(found) => found,
+        Err(error) => panic!("{error}"),
     }
+}
+
+/// Returns the sum that was credited to account 2.
+pub(crate) fn credits(client: &mut Client) -> u128 {
+    let id = 2_u128.as_bytes().to_vec();
+    let found = client.request(GroupId(0), operation::LOOKUP_ACCOUNTS, id);
+    let payee = Account::read_from_bytes(&found.expect("an answer")).expect("the account");
+    payee.credits_posted.get()
+}
+
+/// Looks up transfers in group 0, and returns the number of those that exist.
+pub(crate) fn count_found(client: &mut Client, ids: impl IntoIterator<Item = u128>) -> usize {
+    let body = Vec::from_iter(ids.into_iter().flat_map(u128::to_le_bytes));
+    let found = client.request(GroupId(0), operation::LOOKUP_TRANSFERS, body);
+    found.expect("an answer").len() / size_of::<Transfer>()
 }
 
 /// Sends transfers to group 0 in one request. Panics if the request fails.
@@ -228,17 +145,52 @@ pub(crate) fn create_transfers(client: &mut Client, transfers: &[Transfer]) {
     reply.expect("the request is acknowledged");
 }
 
-/// Returns the addresses of all nodes in the form that `--addresses` takes.
-pub(crate) fn addresses_of(layout: &Layout) -> String {
-    let addresses = layout.nodes.iter().map(|node| node.address.to_string());
-    addresses.collect::<Vec<_>>().join(",")
-}
-
 /// Runs a command to its end and captures its standard output.
 #[track_caller]
 pub(crate) fn output_of(command: &mut Command) -> Output {
     let output = command.stdout(Stdio::piped()).output();
     output.expect("the binary runs")
+}
+
+/// Runs a command, and returns its exit code and all that it has printed.
+pub(crate) fn outcome(command: &mut Command) -> (Option<i32>, String) {
+    let output = output_of(command);
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    (output.status.code(), text)
+}
+
+/// Returns a command that runs `wrapper` with the path of `quorate` as its next argument.
+pub(crate) fn wrapped(wrapper: &[&str]) -> Command {
+    let mut command = Command::new(wrapper[0]);
+    command.args(&wrapper[1..]).stdin(Stdio::null());
+    command.arg(env!("CARGO_BIN_EXE_quorate"));
+    command
+}
+
+/// Returns a command that runs `quorate` after these commands of the shell, such as `ulimit`.
+pub(crate) fn limited(limits: &str) -> Command {
+    wrapped(&["sh", "-c", &format!("{limits} && exec \"$0\" \"$@\"")])
+}
+
+/// Lists the files in a folder and below it, sorted by their paths.
+pub(crate) fn files_below(folder: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let below = |path: PathBuf| match path.is_dir() {
+        true => files_below(&path),
+        false => vec![path],
+    };
+    let mut all = Vec::from_iter(entries.flat_map(|entry| below(entry.path())));
+    all.sort_unstable();
+    all
+}
+
+/// Sets a flag when it is dropped, so that a failed assertion ends the other threads of a scope.
+pub(crate) struct SetOnDrop<'a>(pub(crate) &'a AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
 }
 
 /// Copies a folder with all its contents and attributes.

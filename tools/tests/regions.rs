@@ -7,12 +7,10 @@
 pub(crate) mod bank;
 mod silence;
 
-use std::path::Path;
-use std::process::Stdio;
 use std::time::Duration;
 
 use engine::clock::SystemClock;
-use engine::{Client, GroupId, Layout, NodeAddress};
+use engine::{Client, GroupId};
 use ledger::account::Account;
 use ledger::instruction::operation::{RESERVE, RESOLVE};
 use ledger::status::CreateTransferStatus as Status;
@@ -20,13 +18,13 @@ use ledger::transaction::{Reserve, Resolve, number};
 use ledger::transfer::Transfer;
 use net::tigerbeetle::operation::{CREATE_TRANSFERS, LOOKUP_ACCOUNTS};
 use net::tls::name::{Holder, Label};
+use rustix::process::Signal;
 use zerocopy::IntoBytes;
 
 use crate::authority::Authority;
 use crate::caller::{Caller, account, batch, transfer};
-use crate::operator::Node;
-use crate::processes::{quorate, signal, until};
-use crate::regions::bank::{Bank, CREATED, PAYEE, PAYER, look_up};
+use crate::processes::until;
+use crate::regions::bank::{Bank, CREATED, MAP, PAYEE, PAYER, Plan, look_up};
 
 const LINKED_FAILED: u32 = Status::LinkedEventFailed.number();
 
@@ -51,8 +49,7 @@ fn pays(
 
 #[test]
 fn two_regions_pay_each_other_and_one_that_is_cut_off_lives_alone() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let mut bank = Bank::open(base.path(), &[("de", 49), ("us", 1)], &[]);
+    let mut bank = Bank::open(Plan::SMALL, &[("de", 49), ("us", 1)], &[]);
     let (mut de, mut us) = (bank.client(0), bank.client(1));
     let mut next = 0;
     let mut sent = pays(&mut bank, &mut de, (0, 1), &mut next);
@@ -60,7 +57,7 @@ fn two_regions_pay_each_other_and_one_that_is_cut_off_lives_alone() {
     let happened = bank.check(&sent);
     assert_eq!(happened, 2);
 
-    signal(bank.regions[1].pid(), "-STOP");
+    bank[1].signal(0, Signal::STOP);
     let abroad = bank.payment(100, 0, &[1], 3);
     let refused = de.create_transfers(&abroad);
     assert_eq!(
@@ -69,7 +66,7 @@ fn two_regions_pay_each_other_and_one_that_is_cut_off_lives_alone() {
     );
     let local = transfer(7, bank.regions[0].ledger(), PAYER, PAYEE);
     assert_eq!(de.create_transfers(&[local]), [CREATED]);
-    signal(bank.regions[1].pid(), "-CONT");
+    bank[1].signal(0, Signal::CONT);
     sent.extend(pays(&mut bank, &mut de, (0, 1), &mut next));
     sent.push(abroad);
     assert_eq!(bank.check(&sent), 3);
@@ -87,9 +84,8 @@ fn two_regions_pay_each_other_and_one_that_is_cut_off_lives_alone() {
 
 #[test]
 fn a_payment_is_whole_or_absent_whoever_is_killed_and_whoever_decides() {
-    let base = tempfile::tempdir().expect("a temporary folder");
     let regions = [("de", 49), ("us", 1), ("in", 91)];
-    let mut bank = Bank::open(base.path(), &regions, &[("north", 9001)]);
+    let mut bank = Bank::open(Plan::SMALL, &regions, &[("north", 9001)]);
     let mut next = 1000;
     let mut client = bank.client(0);
     let mut sent = pays(&mut bank, &mut client, (0, 1), &mut next);
@@ -118,7 +114,7 @@ fn a_payment_is_whole_or_absent_whoever_is_killed_and_whoever_decides() {
             }
             sent.push(payment);
         }
-        bank.start(killed, "bank.toml");
+        bank.start(killed, MAP);
     }
     let happened = bank.check(&sent);
     assert!(happened > first, "{happened} of {}", sent.len());
@@ -126,8 +122,7 @@ fn a_payment_is_whole_or_absent_whoever_is_killed_and_whoever_decides() {
 
 #[test]
 fn wrong_maps_and_expired_certificates_are_told_and_reserve_nothing_for_ever() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let mut bank = Bank::open(base.path(), &[("de", 49), ("us", 1)], &[]);
+    let mut bank = Bank::open(Plan::SMALL, &[("de", 49), ("us", 1)], &[]);
     let mut next = 0;
     let mut client = bank.client(0);
     let mut sent = pays(&mut bank, &mut client, (0, 1), &mut next);
@@ -136,12 +131,9 @@ fn wrong_maps_and_expired_certificates_are_told_and_reserve_nothing_for_ever() {
     assert_eq!(bank.check(&sent), 1);
 
     // The map of region `us` is changed so that it gives region `de` no account to debit.
-    let map = bank.map().replace("de = [", "us = [");
-    std::fs::write(base.path().join("other.toml"), map).expect("writable");
-    bank.kill(1, 0);
-    let flags = bank.flags(1, "other.toml");
-    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let mut other = Node::start(Path::new(&bank.regions[1].nodes[0].folder), &flags);
+    let map = bank.map().replace("\"de\" = [", "\"us\" = [");
+    bank.write("other.toml", &map);
+    bank.start(1, "other.toml");
     let mut statuses = Vec::new();
     until("the other region answers", || {
         next += 1;
@@ -155,22 +147,22 @@ fn wrong_maps_and_expired_certificates_are_told_and_reserve_nothing_for_ever() {
         [LINKED_FAILED, Status::DebitAccountNotFound.number()]
     );
 
-    let said = other.says("a payment from region de is refused: it may not debit account");
+    let said = bank[1]
+        .log(0)
+        .says("a payment from region de is refused: it may not debit account");
     assert!(said.contains("other.toml, line 10"), "{said}");
-    drop(other);
+    bank[1].kill(0);
 
     // Region `us` gets a certificate that expires at once.
-    let authority = Authority::open(&base.path().join("bank/authority")).expect("it was made");
+    let authority = Authority::open(&bank.path("tls/authority")).expect("it was made");
     let holder = Holder::Region(Label::new("us").expect("a name"));
-    let signed = authority.sign(holder, 0, &base.path().join("bank/region-us"));
+    let signed = authority.sign(holder, 0, &bank.files.certificate("us"));
     let until_then = signed.expect("it signs").until;
     until("it has ended", || {
         SystemClock.wall() / 1_000_000_000 > until_then
     });
-    let flags = bank.flags(1, "bank.toml");
-    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let mut other = Node::start(Path::new(&bank.regions[1].nodes[0].folder), &flags);
-    assert!(other.says("ended on").contains("bank/region-us"));
+    bank.start(1, MAP);
+    assert!(bank[1].log(0).says("ended on").contains("tls/region-us"));
     let payment = bank.payment(5000, 0, &[1], 5);
     let statuses = client.create_transfers(&payment);
     assert_eq!(
@@ -183,8 +175,7 @@ fn wrong_maps_and_expired_certificates_are_told_and_reserve_nothing_for_ever() {
 
 #[test]
 fn reservations_that_wait_for_a_lost_region_are_freed_by_the_map() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let mut bank = Bank::open(base.path(), &[("de", 49), ("us", 1)], &[]);
+    let mut bank = Bank::open(Plan::SMALL, &[("de", 49), ("us", 1)], &[]);
     // This reservation looks as if it came through the peering port from cluster 77, its decider.
     let head = Reserve {
         number: number(77, 1, 1, 0).into(),
@@ -193,8 +184,7 @@ fn reservations_that_wait_for_a_lost_region_are_freed_by_the_map() {
         ..Reserve::default()
     };
     let event = transfer(5, bank.regions[0].ledger(), PAYER, PAYEE);
-    let address = bank.regions[0].nodes[0].listen;
-    let layout = Layout::new(49, vec![NodeAddress { id: 1, address }], 1, 1);
+    let layout = bank[0].layout();
     let body = [head.as_bytes(), event.as_bytes()].concat();
     let reserved = Client::new(layout, 1).request(GroupId(0), RESERVE, body);
     reserved.expect("an answer");
@@ -202,24 +192,15 @@ fn reservations_that_wait_for_a_lost_region_are_freed_by_the_map() {
     assert_eq!(payer[0].debits_pending, 1);
 
     let map = format!("lost = [77]\n{}", bank.map());
-    std::fs::write(base.path().join("lost.toml"), map).expect("writable");
+    bank.write("lost.toml", &map);
     bank.start(0, "lost.toml");
     assert_eq!(bank.check(&[vec![event]]), 0);
 }
 
 #[test]
 fn a_region_that_never_ends_its_payments_stops_no_others() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let mut bank = Bank::open(base.path(), &[("de", 49), ("us", 1), ("in", 91)], &[]);
-    bank.kill(1, 0);
-    let flags = bank.flags(1, "bank.toml");
-    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let mut us = Node::start(Path::new(&bank.regions[1].nodes[0].folder), &flags);
-    let address = bank.regions[1].nodes[0].listen;
-    let mut core = Client::new(
-        Layout::new(1, vec![NodeAddress { id: 1, address }], 1, 1),
-        1,
-    );
+    let mut bank = Bank::open(Plan::SMALL, &[("de", 49), ("us", 1), ("in", 91)], &[]);
+    let mut core = Client::new(bank[1].layout(), 1);
     // 88,000 reservations fill the share of open payments that `us` allows `de`. They look as if
     // they came through the peering port, and their decider never answers.
     let numbers = (1..=11).map(|request| number(49, u32::MAX, request, 0));
@@ -242,7 +223,9 @@ fn a_region_that_never_ends_its_payments_stops_no_others() {
         de.create_transfers(&sent[sent.len() - 1]),
         [LINKED_FAILED, Status::PendingTransferExpired.number()]
     );
-    us.says("region de has to wait: its open payments fill its share");
+    bank[1]
+        .log(0)
+        .says("region de has to wait: its open payments fill its share");
     for number in numbers {
         let void = Resolve {
             number: number.into(),
@@ -257,28 +240,25 @@ fn a_region_that_never_ends_its_payments_stops_no_others() {
 
 #[test]
 fn a_region_that_exceeds_the_rate_has_to_wait() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let mut bank = Bank::open(base.path(), &[("de", 49), ("us", 1)], &[]);
+    let mut bank = Bank::open(Plan::SMALL, &[("de", 49), ("us", 1)], &[]);
     let map = format!("rate = 1\n{}", bank.map());
-    std::fs::write(base.path().join("slow.toml"), map).expect("writable");
-    bank.kill(1, 0);
-    let flags = bank.flags(1, "slow.toml");
-    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let mut slow = Node::start(Path::new(&bank.regions[1].nodes[0].folder), &flags);
+    bank.write("slow.toml", &map);
+    bank.start(1, "slow.toml");
     let (mut client, mut next) = (bank.client(0), 0);
     let mut sent = pays(&mut bank, &mut client, (0, 1), &mut next);
     // This payment has six transfers in `us`, which use up six seconds of the allowed rate.
     sent.push(bank.payment(1_000, 0, &[1; 6], 5));
     client.create_transfers(&sent[sent.len() - 1]);
     sent.extend(pays(&mut bank, &mut client, (0, 1), &mut next));
-    slow.says("region de has to wait: it exceeds rate = 1");
+    bank[1]
+        .log(0)
+        .says("region de has to wait: it exceeds rate = 1");
     assert!(bank.check(&sent) >= 2);
 }
 
 #[test]
 fn a_map_with_a_mistake_or_without_the_nodes_cluster_stops_the_start() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let mut bank = Bank::open(base.path(), &[("de", 49), ("us", 1)], &[]);
+    let mut bank = Bank::open(Plan::SMALL, &[("de", 49), ("us", 1)], &[]);
     for (wrong, told) in [
         (
             bank.map().replace("cluster = 1\n", "cluster = 2\n"),
@@ -288,31 +268,25 @@ fn a_map_with_a_mistake_or_without_the_nodes_cluster_stops_the_start() {
         (format!("lost = [49]\n{}", bank.map()), "region de"),
         (format!("rate = 0\n{}", bank.map()), "rate is 0"),
     ] {
-        std::fs::write(base.path().join("wrong.toml"), wrong).expect("writable");
-        bank.kill(1, 0);
-        let flags = bank.flags(1, "wrong.toml");
-        let mut start = quorate(&["start", "--data-dir", &bank.regions[1].nodes[0].folder]);
-        let output = start
-            .args(flags)
-            .stderr(Stdio::piped())
-            .output()
-            .expect("it runs");
-        let text = String::from_utf8_lossy(&output.stderr);
-        assert!(text.contains(told) && text.contains("wrong.toml"), "{text}");
-        assert!(!output.status.success());
+        bank.write("wrong.toml", &wrong);
+        bank[1].kill(0);
+        let flags = bank.files.flags("us", "wrong.toml").join(" ");
+        let start = format!(
+            "start --data-dir node-1 --tigerbeetle {} {flags}",
+            bank[1].ports[0].gateway
+        );
+        bank[1].local().refused(&start, &[told, "wrong.toml"]);
     }
 }
 
 #[test]
 fn the_rust_client_pays_a_region_that_the_map_gives_by_name() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let mut bank = Bank::open(base.path(), &[("de", 49), ("us", 1)], &[]);
+    let mut bank = Bank::open(Plan::SMALL, &[("de", 49), ("us", 1)], &[]);
     let map = bank.map().replace("127.0.0.1", "localhost");
     assert_ne!(map, bank.map());
-    std::fs::write(base.path().join("names.toml"), map).expect("writable");
+    bank.write("names.toml", &map);
     (0..2).for_each(|at| bank.start(at, "names.toml"));
-    let client =
-        engine::LedgerClient::connect_to_gateways(49, &[bank.regions[0].nodes[0].gateway], None);
+    let client = engine::LedgerClient::connect_to_gateways(49, &[bank[0].ports[0].gateway], None);
     let (client, mut sent) = (client.expect("it answers"), Vec::new());
     until("a payment goes through", || {
         let payment = bank.payment(1 + sent.len() as u128, 0, &[1], 5);

@@ -3,7 +3,6 @@
 //!
 //! The tests hold a payment at a chosen step by pausing the cluster that it needs next.
 
-use std::process::Stdio;
 use std::time::Duration;
 
 use ledger::account::{Account, AccountFlags};
@@ -14,13 +13,14 @@ use net::tigerbeetle::batches::Batches;
 use net::tigerbeetle::operation::{
     CREATE_TRANSFERS, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS, QUERY_TRANSFERS,
 };
+use rustix::process::Signal;
 use serde_json::Value;
-use tempfile::TempDir;
 use zerocopy::{FromZeros, IntoBytes};
 
 use crate::caller::{Caller, account, batch, statuses, transfer};
-use crate::processes::{Nodes, copy, quorate, signal, until};
-use crate::regions::bank::{Bank, CREATED, PAYEE, PAYER, Plan, look_up};
+use crate::processes::{copy, outcome, until};
+use crate::regions::bank::{Bank, CREATED, MAP, PAYEE, PAYER, Plan, look_up};
+use crate::shell::trouble;
 
 /// The indexes of the payer's region and the payee's region in every bank.
 const DE: usize = 0;
@@ -30,7 +30,6 @@ const THIRD: usize = 2;
 const TWO_REGIONS: [(&str, u64); 2] = [("de", 49), ("us", 1)];
 const THREE_REGIONS: [(&str, u64); 3] = [("de", 49), ("us", 1), ("in", 91)];
 const NORTH: (&str, u64) = ("north", 9001);
-const MAP: &str = "bank.toml";
 /// A plan with a long timeout, so that no payment expires while a test holds it or the machine is
 /// busy.
 const PATIENT: Plan = Plan {
@@ -41,14 +40,14 @@ const REPEATED: [u32; 2] = [Status::Exists.number(), Status::LinkedEventFailed.n
 
 #[test]
 fn new_payments_of_a_restored_or_refounded_region_arrive() {
-    let (_base, mut bank) = open(PATIENT, &TWO_REGIONS, &[]);
+    let mut bank = Bank::open(PATIENT, &TWO_REGIONS, &[]);
     back_up(&mut bank, DE);
     pay_and_find(&mut bank, 100..110);
     restore(&mut bank, DE);
     // The new session gets the number of the lost one, and counts its requests from 1 again.
     pay_and_find(&mut bank, 200..210);
-    bank.kill(DE, 0);
-    bank.format(DE, 0);
+    bank[DE].kill(0);
+    bank[DE].format(0);
     bank.start(DE, MAP);
     bank.create_accounts(DE);
     pay_and_find(&mut bank, 300..310);
@@ -72,7 +71,7 @@ fn an_empty_replica_does_not_end_a_request_of_many_chains() {
         groups: 2,
         ..PATIENT
     };
-    let (_base, mut bank) = open(plan, &TWO_REGIONS, &[]);
+    let mut bank = Bank::open(plan, &TWO_REGIONS, &[]);
     let mut reader = bank.client(DE);
     let ledger = bank.regions[DE].ledger();
     create_second_ledger(&mut reader, ledger);
@@ -88,8 +87,8 @@ fn an_empty_replica_does_not_end_a_request_of_many_chains() {
     let mut request = Request::send(bank.client(DE), &events);
     until("a chain is posted", || reader.balance(PAYER) != (0, 0));
     // Without a quorum the gateway finds no leader, and tries every replica that is up.
-    (1..3).for_each(|node| bank.kill(DE, node));
-    bank.format(DE, 1);
+    (1..3).for_each(|node| bank[DE].kill(node));
+    bank[DE].format(1);
     bank.start_node(DE, 1, MAP);
     let early = request.answer_within(Duration::from_secs(3));
     bank.start_node(DE, 2, MAP);
@@ -108,7 +107,7 @@ fn of_two_clients_with_the_same_chain_one_creates_it_and_one_finds_it() {
         groups: 2,
         ..PATIENT
     };
-    let (_base, mut bank) = open(plan, &TWO_REGIONS, &[]);
+    let mut bank = Bank::open(plan, &TWO_REGIONS, &[]);
     let ledger = bank.regions[DE].ledger();
     let mut clients = [1, 2].map(|node| bank.client_at(DE, node));
     create_second_ledger(&mut clients[0], ledger);
@@ -127,13 +126,13 @@ fn of_two_clients_with_the_same_chain_one_creates_it_and_one_finds_it() {
 
 #[test]
 fn a_new_session_waits_for_the_payment_whose_decider_is_cut_off() {
-    let (_base, mut bank) = open(PATIENT, &TWO_REGIONS, &[NORTH]);
+    let mut bank = Bank::open(PATIENT, &TWO_REGIONS, &[NORTH]);
     let payment = bank.payment(1, DE, &[US], 5);
     let mut first = hold_before_decision(&mut bank, &payment);
     let mut second = Request::send(bank.client(DE), &payment);
     // This is longer than a request waits for a group that is merely busy.
     assert_eq!(second.answer_within(Duration::from_secs(20)), None);
-    signal(bank.regions[THIRD].pid(), "-CONT");
+    bank[THIRD].signal(0, Signal::CONT);
     assert_eq!(first.answer(), [CREATED; 2]);
     assert_eq!(second.answer(), REPEATED);
     assert_eq!(bank.check(&[payment]), 1);
@@ -145,9 +144,9 @@ fn the_second_decision_cluster_decides_when_the_first_has_died() {
         patience: "10s",
         ..Plan::SMALL
     };
-    let (_base, mut bank) = open(plan, &TWO_REGIONS, &[NORTH, ("south", 9002)]);
+    let mut bank = Bank::open(plan, &TWO_REGIONS, &[NORTH, ("south", 9002)]);
     pay_and_find(&mut bank, 1..2);
-    bank.kill(THIRD, 0);
+    bank[THIRD].kill(0);
     pay_and_find(&mut bank, 2..4);
     assert_eq!(decisions(&mut bank.client(THIRD + 1)), 2);
     assert_eq!(bank.check(&[]), 0);
@@ -171,16 +170,16 @@ fn a_region_reports_a_restored_decider() {
 #[test]
 fn a_reservation_whose_decider_is_down_is_reported_and_ends_without_its_payer() {
     let decider = 3;
-    let (_base, mut bank) = open(PATIENT, &THREE_REGIONS, &[NORTH]);
-    bank.write_map("short.toml", "", "1s");
+    let mut bank = Bank::open(PATIENT, &THREE_REGIONS, &[NORTH]);
+    bank.write("short.toml", &bank.map_without("", "1s"));
     bank.start(US, "short.toml");
     // Otherwise the payee's short patience would end the payment before the test has seen it.
-    bank.kill(decider, 0);
+    bank[decider].kill(0);
     assert_eq!(open_transactions(&bank, US), [Value::Null; 0]);
     let payment = bank.payment(1, DE, &[US, THIRD], 5);
     let _request = hold(&mut bank, &payment, THIRD, US);
-    bank.kill(DE, 0);
-    signal(bank.regions[THIRD].pid(), "-CONT");
+    bank[DE].kill(0);
+    bank[THIRD].signal(0, Signal::CONT);
     until("it is reported", || reports(&bank, US, "transaction_stuck"));
     let open = open_transactions(&bank, US);
     assert_eq!(open.len(), 1, "{open:?}");
@@ -201,48 +200,37 @@ fn a_reservation_whose_decider_is_down_is_reported_and_ends_without_its_payer() 
 
 #[test]
 fn reconcile_books_the_payments_that_a_region_lost_when_it_was_put_back() {
-    let (base, mut bank) = open(PATIENT, &TWO_REGIONS, &[]);
+    let mut bank = Bank::open(PATIENT, &TWO_REGIONS, &[]);
     pay_and_find(&mut bank, 1..3);
     back_up(&mut bank, DE);
     pay_and_find(&mut bank, 3..6);
     restore(&mut bank, DE);
     until("it is reported", || reports(&bank, US, "region_went_back"));
     let lacks = "region us has no suspense account in ledger 1000";
-    assert_eq!(reconcile(&base, &bank, &[], 3).matches(lacks).count(), 3);
-    add_suspense_account(&base, &mut bank);
+    assert_eq!(reconcile(&bank, &[], 3).matches(lacks).count(), 3);
+    add_suspense_account(&mut bank);
 
     // From here on, `us` requires TLS.
-    assert!(bank.succeeds(&[
-        "cert",
-        "new",
-        "--domain=us.example",
-        "--cluster=1",
-        "--nodes=1"
-    ]));
-    assert!(bank.succeeds(&["cert", "add", "client", "books"]));
-    let tls = |holder: &str| format!("{}/tls/{holder}", base.path().display());
-    let flags = [
-        bank.flags(US, MAP),
-        vec![format!("--tls={}", tls("node-1"))],
-    ]
-    .concat();
-    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let folder = stop(&mut bank, US);
-    bank.regions[US].nodes[0].process = Some(Nodes::start(&[folder], "threads", &flags));
+    let shell = bank.local();
+    shell.text("cert new --domain=us.example --cluster=1 --nodes=1 --out us");
+    shell.text("cert add client books --out us");
+    bank.regions[US].more_flags[0] = format!("--tls={}", bank.path("us/node-1").display());
+    bank[US].stop(&[0]);
+    bank.start(US, MAP);
     let went_back = || {
-        let status = bank.document(US, &["status", "--tls", &tls("operator-admin")]);
+        let status = bank.document(US, "status --tls us/operator-admin");
         let mut troubles = status["troubles"].as_array()?.iter();
         Some(troubles.any(|one| one["what"] == "region_went_back"))
     };
-    let (client, operator) = ("--tls=us=tls/client-books", "--tls=us=tls/operator-admin");
+    let (client, operator) = ("--tls=us=us/client-books", "--tls=us=us/operator-admin");
     until("it is reported again", || went_back() == Some(true));
     for alone in [client, operator] {
-        let said = reconcile(&base, &bank, &[alone], 1);
+        let said = reconcile(&bank, &[alone], 1);
         assert!(said.contains("a client's and an operator's"), "{said}");
     }
     for (flags, code, text) in [
         (
-            ["--tls=us=tls/node-1", "--dry-run", "--output=json"],
+            ["--tls=us=us/node-1", "--dry-run", "--output=json"],
             3,
             "\"new\": true",
         ),
@@ -253,7 +241,7 @@ fn reconcile_books_the_payments_that_a_region_lost_when_it_was_put_back() {
         ),
         ([client, operator, "--since=1h ago"], 0, "booked earlier"),
     ] {
-        let said = reconcile(&base, &bank, &flags, code);
+        let said = reconcile(&bank, &flags, code);
         assert_eq!(said.matches(text).count(), 3, "{said}");
     }
     until("the report ends", || went_back() == Some(false));
@@ -261,34 +249,34 @@ fn reconcile_books_the_payments_that_a_region_lost_when_it_was_put_back() {
 
 #[test]
 fn a_payment_of_a_replaced_cluster_waits_for_reconcile_which_needs_the_new_map_everywhere() {
-    let (base, mut bank) = open(PATIENT, &THREE_REGIONS, &[]);
+    let mut bank = Bank::open(PATIENT, &THREE_REGIONS, &[]);
     pay_and_find(&mut bank, 1..3);
-    add_suspense_account(&base, &mut bank);
+    add_suspense_account(&mut bank);
     let payment = bank.payment(9, DE, &[US, THIRD], 5);
     let _request = hold(&mut bank, &payment, THIRD, US);
-    bank.kill(DE, 0);
+    bank[DE].kill(0);
     bank.start(THIRD, MAP);
-    let said = reconcile(&base, &bank, &[], 3);
+    let said = reconcile(&bank, &[], 3);
     assert!(said.contains("region de"), "{said}");
 
     // The successor has none of the old cluster's payments.
-    bank.regions[DE].cluster = 50;
-    bank.format(DE, 0);
-    edit_map(&base, "cluster = 49\n", "cluster = 50\nsucceeds = 49\n");
-    edit_map(&base, "120s", "1s");
+    bank[DE].target.cluster = 50;
+    bank[DE].format(0);
+    edit_map(&bank, "cluster = 49\n", "cluster = 50\nsucceeds = 49\n");
+    edit_map(&bank, "120s", "1s");
     [DE, US].iter().for_each(|&at| bank.start(at, MAP));
-    let said = reconcile(&base, &bank, &[], 1);
+    let said = reconcile(&bank, &[], 1);
     assert!(
         said.contains("node 1 of region in has another map"),
         "{said}"
     );
     bank.start(THIRD, MAP);
-    for trouble in ["transaction_stuck", "region_went_back"] {
-        until(trouble, || reports(&bank, US, trouble));
+    for kind in ["transaction_stuck", "region_went_back"] {
+        until(kind, || reports(&bank, US, kind));
     }
     let waits_for = open_transactions(&bank, US)[0]["waits_for"].to_string();
     assert!(waits_for.contains("quorate reconcile"), "{waits_for}");
-    let said = reconcile(&base, &bank, &[], 0);
+    let said = reconcile(&bank, &[], 0);
     assert!(said.contains("posted: 0, voided: 1, partial: 2"), "{said}");
     let debt = balance(&mut bank, US, 200_049);
     let sums = [debt.debits_pending, debt.debits_posted, debt.credits_posted];
@@ -301,7 +289,7 @@ fn a_payment_of_a_replaced_cluster_waits_for_reconcile_which_needs_the_new_map_e
 
 #[test]
 fn closing_an_account_waits_for_a_payment_that_is_reserved_to_it() {
-    let (_base, mut bank) = open(PATIENT, &THREE_REGIONS, &[]);
+    let mut bank = Bank::open(PATIENT, &THREE_REGIONS, &[]);
     let payment = bank.payment(1, DE, &[US, THIRD], 5);
     let mut paying = hold(&mut bank, &payment, THIRD, US);
     let ledger = bank.regions[US].ledger();
@@ -323,7 +311,7 @@ fn closing_an_account_waits_for_a_payment_that_is_reserved_to_it() {
     };
     let mut closing = Request::send(bank.client(US), &[empty, close]);
     assert_eq!(closing.answer_within(Duration::from_secs(1)), None);
-    signal(bank.regions[THIRD].pid(), "-CONT");
+    bank[THIRD].signal(0, Signal::CONT);
     assert_eq!(paying.answer(), [CREATED; 4]);
     assert_eq!(closing.answer(), [CREATED; 2]);
     assert_eq!(bank.check(&[payment]), 1);
@@ -343,21 +331,21 @@ fn repeat_under_the_old_map(added: &str) {
         nodes: 3,
         ..PATIENT
     };
-    let (_base, mut bank) = open(plan, &TWO_REGIONS, &[NORTH]);
-    bank.write_map("old.toml", added, PATIENT.patience);
+    let mut bank = Bank::open(plan, &TWO_REGIONS, &[NORTH]);
+    bank.write("old.toml", &bank.map_without(added, PATIENT.patience));
     (1..3).for_each(|node| bank.start_node(DE, node, "old.toml"));
     let payment = bank.payment(1, DE, &[US], 5);
     let mut request = hold_before_decision(&mut bank, &payment);
     // Without a quorum `de` cannot post.
-    (1..3).for_each(|node| bank.kill(DE, node));
-    signal(bank.regions[THIRD].pid(), "-CONT");
+    (1..3).for_each(|node| bank[DE].kill(node));
+    bank[THIRD].signal(0, Signal::CONT);
     let mut north = bank.client(THIRD);
     until("the payment is decided", || decisions(&mut north) == 1);
-    bank.kill(DE, 0);
+    bank[DE].kill(0);
 
     // With a short timeout, the resolvers of both regions soon take over the payment.
-    bank.write_map("old.toml", added, "1s");
-    bank.write_map("short.toml", "", "1s");
+    bank.write("old.toml", &bank.map_without(added, "1s"));
+    bank.write("short.toml", &bank.map_without("", "1s"));
     bank.start(US, "short.toml");
     (1..3).for_each(|node| bank.start_node(DE, node, "old.toml"));
     let mut payee = bank.client(US);
@@ -378,7 +366,7 @@ fn repeat_under_the_old_map(added: &str) {
 /// Restores the cluster `restored` from a backup that lacks some payments, waits until `partner`
 /// reports this as a trouble, and dismisses that trouble.
 fn notice_restore(restored: usize, partner: usize) {
-    let (_base, mut bank) = open(PATIENT, &TWO_REGIONS, &[NORTH]);
+    let mut bank = Bank::open(PATIENT, &TWO_REGIONS, &[NORTH]);
     pay_and_find(&mut bank, 1..3);
     back_up(&mut bank, restored);
     pay_and_find(&mut bank, 3..6);
@@ -390,11 +378,10 @@ fn notice_restore(restored: usize, partner: usize) {
     assert!(went_back(&bank), "new payments do not repair the books");
 
     let dismissed = |cluster: u64| {
-        let flag = format!("--dismiss={cluster}");
-        bank.document(partner, &["transactions", &flag])["dismissed"].as_u64()
+        bank.document(partner, &format!("transactions --dismiss={cluster}"))["dismissed"].as_u64()
     };
     assert_eq!(dismissed(77), Some(0), "no other cluster went back");
-    assert!(dismissed(bank.regions[restored].cluster) > Some(0));
+    assert!(dismissed(bank.regions[restored].id()) > Some(0));
     until("the dismissed report ends", || !went_back(&bank));
 }
 
@@ -417,7 +404,7 @@ impl Request {
 
     /// Continues the session at another node of `de`.
     fn move_to(&mut self, bank: &Bank, node: usize) {
-        self.client = self.client.reconnect(bank.regions[DE].nodes[node].gateway);
+        self.client = self.client.reconnect(bank[DE].ports[node].gateway);
         self.client.send(&self.bytes);
     }
 
@@ -434,20 +421,10 @@ impl Request {
     }
 }
 
-fn open(
-    plan: Plan,
-    regions: &[(&'static str, u64)],
-    deciders: &[(&'static str, u64)],
-) -> (TempDir, Bank) {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let bank = Bank::open_as(plan, base.path(), regions, deciders);
-    (base, bank)
-}
-
 /// Pauses a region and sends a payment from `de` that needs it. Returns once the region `reserving`
 /// has reserved its part.
 fn hold(bank: &mut Bank, payment: &[Transfer], paused: usize, reserving: usize) -> Request {
-    signal(bank.regions[paused].pid(), "-STOP");
+    bank[paused].signal(0, Signal::STOP);
     let request = Request::send(bank.client(DE), payment);
     until("the payment is reserved", || {
         bank.has_open_transactions(reserving) == Some(true)
@@ -466,9 +443,9 @@ fn hold_before_decision(bank: &mut Bank, payment: &[Transfer]) -> Request {
     // This write gives the decider's answer, which is already on its way, time to reach the
     // gateway.
     north.create_accounts(&[account(PAYER, 2)]);
-    signal(bank.regions[THIRD].pid(), "-STOP");
-    signal(bank.regions[US].pid(), "-CONT");
-    let port = bank.regions[THIRD].nodes[0].peering.port();
+    bank[THIRD].signal(0, Signal::STOP);
+    bank[US].signal(0, Signal::CONT);
+    let port = bank[THIRD].ports[0].peering.port();
     until("the decider is asked", || has_unread_bytes(port));
     request
 }
@@ -545,69 +522,52 @@ fn chain_over_groups(id: u128, ledger: u32, is_forward: bool) -> Vec<Transfer> {
 
 /// Stops a cluster of one node, copies its folder, and starts it again.
 fn back_up(bank: &mut Bank, at: usize) {
-    let folder = stop(bank, at);
-    copy(&folder, format!("{folder}.copy"));
+    bank[at].stop(&[0]);
+    copy(bank[at].folder_of(0), bank[at].path("copy"));
     bank.start(at, MAP);
 }
 
 /// Stops a cluster of one node, and starts it from the copy of its folder.
 fn restore(bank: &mut Bank, at: usize) {
-    let folder = stop(bank, at);
-    std::fs::remove_dir_all(&folder).expect("it is ours");
-    copy(format!("{folder}.copy"), &folder);
+    bank[at].stop(&[0]);
+    bank[at].wipe(0).expect("it is ours");
+    copy(bank[at].path("copy"), bank[at].folder_of(0));
     bank.start(at, MAP);
 }
 
-/// Stops a cluster of one node cleanly, and returns its folder.
-fn stop(bank: &mut Bank, at: usize) -> String {
-    signal(bank.regions[at].pid(), "-TERM");
-    let node = &mut bank.regions[at].nodes[0];
-    let mut process = node.process.take().expect("it runs");
-    assert!(process.end().all(|status| status.success()));
-    node.folder.clone()
-}
-
-fn edit_map(base: &TempDir, old: &str, new: &str) {
-    let path = base.path().join(MAP);
-    let map = std::fs::read_to_string(&path).expect("readable");
-    std::fs::write(path, map.replace(old, new)).expect("writable");
+fn edit_map(bank: &Bank, old: &str, new: &str) {
+    let map = std::fs::read_to_string(bank.path(MAP)).expect("readable");
+    bank.write(MAP, &map.replace(old, new));
 }
 
 /// Creates account 9 in `us`, and names it as the suspense account in the map.
-fn add_suspense_account(base: &TempDir, bank: &mut Bank) {
+fn add_suspense_account(bank: &mut Bank) {
     assert_eq!(
         bank.client(US).create_accounts(&[account(9, 1000)]),
         [CREATED]
     );
-    edit_map(base, "cluster = 1\n", "cluster = 1\nsuspense = [9]\n");
+    edit_map(bank, "cluster = 1\n", "cluster = 1\nsuspense = [9]\n");
 }
 
 /// Runs `quorate reconcile` for all regions, checks its exit code, and returns all that it printed.
-fn reconcile(base: &TempDir, bank: &Bank, flags: &[&str], code: i32) -> String {
-    let mut command = quorate(&["reconcile", "--map", MAP]);
-    command.current_dir(base.path()).args(flags);
+fn reconcile(bank: &Bank, flags: &[&str], code: i32) -> String {
+    let mut command = bank.local().command(&format!("reconcile --map {MAP}"));
+    command.args(flags);
     for (region, (name, _)) in bank.regions.iter().zip(THREE_REGIONS) {
-        command.arg(format!("--region={name}={}", region.nodes[0].listen));
+        command.arg(format!("--region={name}={}", region.cluster.address(0)));
     }
-    let output = command
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .output();
-    let output = output.expect("the binary runs");
-    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    assert_eq!(output.status.code(), Some(code), "{said}");
+    let (found, said) = outcome(&mut command);
+    assert_eq!(found, Some(code), "{said}");
     said
 }
 
 /// Returns true if `quorate status` lists a trouble of this name for a region.
-fn reports(bank: &Bank, at: usize, trouble: &str) -> bool {
-    let status = bank.document(at, &["status"]);
-    let mut troubles = status["troubles"].as_array().into_iter().flatten();
-    troubles.any(|found| found["what"] == trouble)
+fn reports(bank: &Bank, at: usize, kind: &str) -> bool {
+    trouble(&bank.document(at, "status"), kind, "").is_some()
 }
 
 fn open_transactions(bank: &Bank, at: usize) -> Vec<Value> {
-    let listed = bank.document(at, &["transactions"]);
+    let listed = bank.document(at, "transactions");
     let open = listed["transactions"].as_array();
     open.unwrap_or_else(|| panic!("no list: {listed}")).clone()
 }

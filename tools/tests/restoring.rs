@@ -7,99 +7,71 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{BufRead, BufReader};
-use std::net::SocketAddr;
+use std::io::BufRead;
+use std::ops::Deref;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::path::PathBuf;
+use std::process::Command;
 
+use bench::testbed::Process;
 use engine::{Client, GroupId, Layout, NodeAddress};
-use ledger::account::Account;
 use ledger::instruction::operation;
 use ledger::transfer::Transfer;
+use rustix::process::Signal;
 use serde_json::Value;
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::operator::{Node, format};
+use crate::cluster::{Cluster, Log, Node};
+use crate::operator::format;
 use crate::ports::free_nodes;
 use crate::processes::{
-    CLUSTER, Ends, client, copy, create_accounts, create_transfers, output_of, quorate, signal,
-    transfers, until,
+    CLUSTER, client, copy, create_accounts, create_transfers, credits, files_below, transfers,
+    until,
 };
+use crate::shell::Shell;
 
 /// The number of the restored clusters.
 const NEW: u64 = 6;
 
-/// A folder with a running node of two groups, and the store of its backup.
+/// A running node of two groups, the store of its backup, and a shell in their folder.
 struct Site {
-    old: Option<Node>,
+    old: Cluster,
+    shell: Shell,
     client: Client,
-    address: SocketAddr,
     /// The flags that name the store and its keys.
     from: String,
-    base: tempfile::TempDir,
+}
+
+impl Deref for Site {
+    type Target = Shell;
+
+    fn deref(&self) -> &Shell {
+        &self.shell
+    }
 }
 
 impl Site {
     fn new(is_encrypted: bool) -> Self {
-        let (base, nodes) = (tempfile::tempdir().unwrap(), free_nodes(1, 1));
-        let (dir, key) = (base.path().join("old"), base.path().join("key"));
-        format(&dir, "1", &list(&nodes), &["--groups", "2"]);
-        let mut store = format!("file://{}/store", base.path().display());
+        let mut old = Cluster::of(1).groups(2).formatted();
+        let (shell, mut client) = (old.local(), old.client(1));
+        let mut store = format!("file://{}", old.path("store").display());
         if is_encrypted {
-            assert!(
-                quorate(&["keys", "new"])
-                    .arg(&key)
-                    .status()
-                    .unwrap()
-                    .success()
-            );
-            store += &format!(" --keys file:{}", key.display());
+            shell.text("keys new key");
+            store += &format!(" --keys file:{}", old.path("key").display());
         }
-        let flags = format!("--cold-every 100ms --cold {store}");
-        let old = Node::start(&dir, &Vec::from_iter(flags.split(' ')));
-        let address = nodes[0].address;
-        let mut client = client(&Layout::new(CLUSTER, nodes, 1, 2), 1);
+        old.start(0, &format!("--cold-every 100ms --cold {store}"));
         create_accounts(&mut client);
-        let (old, from) = (Some(old), format!("--from {store}"));
+        let from = format!("--from {store}");
         Self {
             old,
+            shell,
             client,
-            address,
             from,
-            base,
         }
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.base.path().join(name)
-    }
-
-    fn command(&self, line: &str) -> Command {
-        let mut command = quorate(&Vec::from_iter(line.split_whitespace()));
-        command.current_dir(self.base.path()).stderr(Stdio::piped());
-        command
-    }
-
-    fn run(&self, line: &str) -> Output {
-        output_of(&mut self.command(line))
-    }
-
-    #[track_caller]
-    fn json(&self, line: &str) -> Value {
-        let output = self.run(&format!("{line} --output json"));
-        assert!(output.status.success(), "{line}: {output:?}");
-        serde_json::from_slice(&output.stdout).unwrap()
-    }
-
-    /// Runs a command that must fail with all these words, and returns its message.
-    #[track_caller]
-    fn refused(&self, line: &str, words: &[&str]) -> String {
-        let output = self.run(line);
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        let has_all = words.iter().all(|word| said.contains(word));
-        assert!(!output.status.success() && has_all, "{line}\n{said}");
-        said
+        self.old.path(name)
     }
 
     /// Returns the command that restores a node, without its time and folder.
@@ -118,33 +90,24 @@ impl Site {
             "{} --at {time} --data-dir probe",
             self.restore(1, &free_nodes(1, 1))
         );
-        until("the backup has the transfers", || {
-            self.run(&probe).status.success()
-        });
+        until("the backup has the transfers", || self.succeeds(&probe));
         fs::remove_dir_all(self.path("probe")).unwrap();
         time
     }
 
     /// Returns the inode and the time of the last change of every file below a folder.
-    fn files(&self, folder: impl AsRef<Path>) -> BTreeMap<PathBuf, (u64, i64)> {
-        let mut all = BTreeMap::new();
-        for file in fs::read_dir(self.base.path().join(folder))
-            .unwrap()
-            .flatten()
-        {
-            match file.metadata() {
-                Ok(about) if about.is_dir() => all.extend(self.files(file.path())),
-                Ok(about) => drop(all.insert(file.path(), (about.ino(), about.mtime_nsec()))),
-                Err(_) => {}
-            }
-        }
-        all
+    fn files(&self, folder: &str) -> BTreeMap<PathBuf, (u64, i64)> {
+        let paths = files_below(&self.path(folder)).into_iter();
+        let found = paths.filter_map(|path| Some((path.metadata().ok()?, path)));
+        found
+            .map(|(about, path)| (path, (about.ino(), about.mtime_nsec())))
+            .collect()
     }
 
     /// Starts the only node of a restored cluster, and returns the balance of its second account.
-    fn paid_in(&self, dir: &str, nodes: &[NodeAddress], flags: &[&str]) -> u128 {
+    fn paid_in(&self, dir: &str, nodes: &[NodeAddress], flags: &str) -> u128 {
         let _node = Node::start(&self.path(dir), flags);
-        paid(&mut client(&Layout::new(NEW, nodes.to_vec(), 1, 2), 2))
+        credits(&mut client(&Layout::new(NEW, nodes.to_vec(), 1, 2), 2))
     }
 }
 
@@ -153,6 +116,12 @@ fn list(nodes: &[NodeAddress]) -> String {
         .iter()
         .map(|node| format!("{}={}", node.id, node.address));
     Vec::from_iter(nodes).join(",")
+}
+
+/// Returns the time that an error offers last.
+fn offered_time(said: &str) -> &str {
+    let rest = said.split("--at ").last().unwrap();
+    rest.split_whitespace().next().unwrap()
 }
 
 fn timestamp(client: &mut Client, id: u128) -> u64 {
@@ -167,31 +136,19 @@ fn timestamp(client: &mut Client, id: u128) -> u64 {
         .get()
 }
 
-fn paid(client: &mut Client) -> u128 {
-    let found = client.request(
-        GroupId(0),
-        operation::LOOKUP_ACCOUNTS,
-        2_u128.as_bytes().to_vec(),
-    );
-    Account::read_from_bytes(&found.unwrap())
-        .unwrap()
-        .credits_posted
-        .get()
-}
-
 #[test]
 fn restored_nodes_form_a_cluster_that_refuses_other_histories_and_takes_new_disks() {
     let mut site = Site::new(false);
     let (early, late) = (site.pay(1, 10), site.pay(11, 20));
     let changes = site
-        .run(&format!("changes --addresses {}", site.address))
+        .output(&format!("changes --addresses {}", site.old.at()))
         .stdout;
     let cursors = changes
         .lines()
         .map(|line| serde_json::from_str::<Value>(&line.unwrap()));
     let cursors =
         Vec::from_iter(cursors.map(|it| it.unwrap()["cursor"].as_str().unwrap().to_owned()));
-    site.old = None;
+    site.old.kill(0);
     let (stored, mut nodes) = (site.files("store"), free_nodes(4, 2));
     let (spare, first) = (nodes.pop().unwrap().address, nodes[0].address);
     let restored = site.json(&format!(
@@ -211,21 +168,26 @@ fn restored_nodes_form_a_cluster_that_refuses_other_histories_and_takes_new_disk
         list(&nodes)
     ));
 
-    let start = |dir: &str| Node::start(&site.path(dir), &[]);
+    let start = |dir: &str| Node::start(&site.path(dir), "");
     let (mut one, two) = (start("1"), start("2"));
-    one.says(&format!("restored from cluster {CLUSTER} at {early}"));
+    one.log
+        .says(&format!("restored from cluster {CLUSTER} at {early}"));
     let mut new = client(&Layout::new(NEW, nodes.clone(), 2, 2), 1);
-    assert_eq!(paid(&mut new), 10);
+    assert_eq!(credits(&mut new), 10);
     for dir in ["late", "empty"] {
-        start(dir).says("not restored to the same time");
+        start(dir).log.says("not restored to the same time");
     }
     create_transfers(&mut new, &transfers(11, 10));
-    assert_eq!(paid(&mut new), 20, "the lost transfers can be sent again");
+    assert_eq!(
+        credits(&mut new),
+        20,
+        "the lost transfers can be sent again"
+    );
 
     let changes = format!("changes --addresses {first}");
     site.refused(&format!("{changes} --cluster {CLUSTER}"), &["E4"]);
     site.refused(&format!("{changes} --after {}", cursors[10]), &["restored"]);
-    let after_the_cut = site.run(&format!("{changes} --after {}", cursors[9]));
+    let after_the_cut = site.output(&format!("{changes} --after {}", cursors[9]));
     assert_eq!(after_the_cut.stdout.lines().count(), 10);
 
     let join = format!("format --join {first} --segment 4MiB");
@@ -236,8 +198,7 @@ fn restored_nodes_form_a_cluster_that_refuses_other_histories_and_takes_new_disk
     site.json(&format!("{join} --node 4 --address {spare} --data-dir 4"));
     let (_three, _four) = (start("3"), start("4"));
     // The new disk votes only once it has caught up.
-    let waited = site.run(&format!("status --addresses {first} --until replicated"));
-    assert!(waited.status.success(), "{waited:?}");
+    site.text(&format!("status --addresses {first} --until replicated"));
     site.json(&format!(
         "members --addresses {first} --replace 2=4={spare} --timeout 2m"
     ));
@@ -247,7 +208,7 @@ fn restored_nodes_form_a_cluster_that_refuses_other_histories_and_takes_new_disk
         id: 4,
         address: spare,
     };
-    assert_eq!(paid(&mut client(&Layout::new(NEW, nodes, 2, 2), 2)), 20);
+    assert_eq!(credits(&mut client(&Layout::new(NEW, nodes, 2, 2), 2)), 20);
     assert_eq!(site.files("store"), stored);
 }
 
@@ -285,7 +246,7 @@ fn bad_input_is_refused_with_its_cause_and_creates_nothing() {
             ["E6001", "no folder"],
         ),
         (
-            restore.replace("dir new", "dir old"),
+            restore.replace("dir new", "dir node-1"),
             ["E3003", "not empty"],
         ),
         (
@@ -314,19 +275,19 @@ fn a_restored_cluster_has_a_backup_of_its_own_which_no_standby_mistakes_for_the_
     let store = format!("file://{}", site.path("store-8").display());
     let eight = Node::start(
         &site.path("8"),
-        &["--cold", &store, "--cold-every", "100ms"],
+        &format!("--cold {store} --cold-every 100ms"),
     );
     let restore = restore.replace(&site.from, &format!("--from {store}"));
     let again = format!("{restore} --from-cluster 8 --data-dir again");
     until("the restored cluster has a backup", || {
-        site.run(&again).status.success()
+        site.succeeds(&again)
     });
     drop(eight);
     site.refused(
         &format!("{restore} --data-dir standby"),
         &["E6205", "another cluster"],
     );
-    assert_eq!(site.paid_in("again", &nodes, &[]), 10);
+    assert_eq!(site.paid_in("again", &nodes, ""), 10);
 
     // The standby's own time needs no store, unless its checkpoint is damaged.
     let mut snapshots = site.files("standby");
@@ -335,7 +296,7 @@ fn a_restored_cluster_has_a_backup_of_its_own_which_no_standby_mistakes_for_the_
     site.json(&format!(
         "restore --take-over --at {saved} --data-dir standby"
     ));
-    assert_eq!(site.paid_in("standby", &nodes, &[]), 10);
+    assert_eq!(site.paid_in("standby", &nodes, ""), 10);
 }
 
 #[test]
@@ -344,7 +305,7 @@ fn a_damaged_object_leaves_nothing_that_starts_and_the_offered_time_works() {
     let (early, nodes) = (site.pay(1, 10), free_nodes(1, 1));
     let before = site.files("store");
     let late = site.pay(11, 20);
-    site.old = None;
+    site.old.kill(0);
     let restore = format!("{} --data-dir new", site.restore(1, &nodes));
     // The damage is found only by the replay, when the folder has been begun.
     let mut newer = site.files("store");
@@ -370,15 +331,10 @@ fn a_damaged_object_leaves_nothing_that_starts_and_the_offered_time_works() {
         &format!("{restore} --at {early} --cores 2"),
         &["E6205", "1 cores"],
     );
-    let nearest = said
-        .split("--at ")
-        .last()
-        .unwrap()
-        .split_whitespace()
-        .next();
-    site.json(&format!("{restore} --at {}", nearest.unwrap()));
+    let nearest = offered_time(&said);
+    site.json(&format!("{restore} --at {nearest}"));
     site.refused(&restore, &["E6206"]);
-    assert_eq!(site.paid_in("new", &nodes, &[]), 10);
+    assert_eq!(site.paid_in("new", &nodes, ""), 10);
     if let Some(older) = std::env::var_os("OLDER_QUORATE") {
         let mut start = Command::new(older);
         let said = start
@@ -390,23 +346,20 @@ fn a_damaged_object_leaves_nothing_that_starts_and_the_offered_time_works() {
 }
 
 /// A running `quorate restore --follow`.
-struct Standby(Ends, std::io::Lines<BufReader<std::process::ChildStderr>>);
+struct Standby(Process, Log);
 
 impl Standby {
     fn start(site: &Site, nodes: &[NodeAddress], dir: &str) -> Self {
         let line = format!("{} --follow --data-dir {dir}", site.restore(1, nodes));
-        let mut command = site.command(&line);
-        let mut child = command.env("QUORATE_LOG", "debug").spawn().unwrap();
-        let log = BufReader::new(child.stderr.take().unwrap());
-        Self(Ends(child), log.lines())
+        let log = site.path(&format!("{dir}.log"));
+        let process = Process::spawn(site.command(&line).env("QUORATE_LOG", "debug"), log.clone());
+        Self(process.unwrap(), Log::new(log))
     }
 
     /// Reads the log up to a line with `part`, and returns the rest of that line.
     #[track_caller]
     fn says(&mut self, part: &str) -> String {
-        let mut lines = self.1.by_ref().map(Result::unwrap);
-        let rest = lines.find_map(|line| Some(line.split_once(part)?.1.to_owned()));
-        rest.expect("the standby says it before it ends")
+        self.1.says(part).split_once(part).unwrap().1.to_owned()
     }
 
     fn reaches(&mut self, time: &str) {
@@ -441,7 +394,7 @@ fn an_encrypted_standby_outlives_kills_and_outages_and_takes_over_with_or_withou
     drop(standbys);
 
     fs::rename(site.path("store"), site.path("away")).unwrap();
-    signal(site.old.as_ref().unwrap().child.0.id(), "-STOP");
+    site.old.signal(0, Signal::STOP);
     // The node may have made the folder again before it was stopped.
     drop(fs::remove_dir_all(site.path("store")));
     let mut running = Standby::start(&site, &nodes, "running");
@@ -453,18 +406,18 @@ fn an_encrypted_standby_outlives_kills_and_outages_and_takes_over_with_or_withou
     );
     site.json(&format!("{take_over} alone --at {}", saved[2]));
     fs::rename(site.path("away"), site.path("store")).unwrap();
-    signal(site.old.as_ref().unwrap().child.0.id(), "-CONT");
+    site.old.signal(0, Signal::CONT);
 
     running.reaches(&site.pay(70_001, 70_010));
-    site.old = None;
+    site.old.kill(0);
     site.refused(&format!("{take_over} running --at 2020-01-01"), &["E6202"]);
     site.refused("restore --take-over --data-dir running", &["E6004"]);
     assert!(
-        running.0.0.try_wait().unwrap().is_none(),
+        running.0.child.try_wait().unwrap().is_none(),
         "a refused take-over stops no standby"
     );
     let taken = site.json(&format!("{take_over} running"));
-    assert!(running.0.0.wait().unwrap().success());
+    assert!(running.0.child.wait().unwrap().success());
     assert_eq!(
         site.json(&format!("{take_over} killed"))["state"],
         taken["state"]
@@ -479,27 +432,32 @@ fn an_encrypted_standby_outlives_kills_and_outages_and_takes_over_with_or_withou
     assert_eq!(kept, fetched);
 
     site.refused("start --data-dir running", &["--keys"]);
-    assert_eq!(site.paid_in("running", &nodes, &["--keys", &keys]), 70_010);
-    assert_eq!(site.paid_in("alone", &nodes, &["--keys", &keys]), 70_000);
+    assert_eq!(
+        site.paid_in("running", &nodes, &format!("--keys {keys}")),
+        70_010
+    );
+    assert_eq!(
+        site.paid_in("alone", &nodes, &format!("--keys {keys}")),
+        70_000
+    );
 }
 
 #[test]
 fn a_standby_goes_back_to_an_older_store_only_if_told_and_follows_no_other_history() {
     let (mut site, nodes) = (Site::new(false), free_nodes(1, 1));
     site.pay(1, 10);
-    let pid = site.old.as_ref().unwrap().child.0.id();
-    signal(pid, "-STOP");
+    site.old.signal(0, Signal::STOP);
     copy(site.path("store"), site.path("older"));
-    signal(pid, "-CONT");
+    site.old.signal(0, Signal::CONT);
     site.pay(11, 20);
-    site.old = None;
+    site.old.kill(0);
     let saved = Standby::start(&site, &nodes, "standby").says("the standby has saved ");
     copy(site.path("standby"), site.path("spare"));
 
     // Another cluster with the same number has a longer log and later moments.
     let mut other = Site::new(false);
     (0..4).for_each(|nth| _ = other.pay(1 + 10 * nth, 10 + 10 * nth));
-    other.old = None;
+    other.old.kill(0);
     let follow = format!("{} --follow --data-dir standby", site.restore(1, &nodes));
     let take_over = "restore --take-over --data-dir";
     let words = ["E6205", "another cluster with the number"];
@@ -511,12 +469,11 @@ fn a_standby_goes_back_to_an_older_store_only_if_told_and_follows_no_other_histo
     Standby::start(&site, &nodes, "standby").says("(E6210): this standby is at");
     let from = format!("{take_over} standby {}", site.from);
     let said = site.refused(&from, &["E6210", &format!("--at {saved}")]);
-    let stored = said.split("--at ").last().unwrap();
-    let stored = stored.split_whitespace().next().unwrap();
+    let stored = offered_time(&said);
     site.json(&format!("{take_over} spare --at {stored}"));
-    assert_eq!(site.paid_in("spare", &nodes, &[]), 10);
+    assert_eq!(site.paid_in("spare", &nodes, ""), 10);
     site.json(&format!("{from} --at {saved}"));
-    assert_eq!(site.paid_in("standby", &nodes, &[]), 20);
+    assert_eq!(site.paid_in("standby", &nodes, ""), 20);
 }
 
 #[test]
@@ -524,7 +481,7 @@ fn a_restore_or_an_export_that_cannot_reach_the_newest_moment_is_no_success() {
     let (mut site, nodes) = (Site::new(false), free_nodes(1, 1));
     site.pay(1, 10);
     site.pay(11, 20);
-    site.old = None;
+    site.old.kill(0);
     let mut moments = site.files("store/v2/moments").into_keys();
     let newest = moments.find(|path| !path.to_string_lossy().contains('#'));
     fs::write(newest.unwrap(), "damage").unwrap();
@@ -533,11 +490,10 @@ fn a_restore_or_an_export_that_cannot_reach_the_newest_moment_is_no_success() {
     assert!(!site.path("new").exists());
     let ls = format!("cold ls {}", site.from.replace("--from", "--cold"));
     for line in [ls, format!("export --to lake {}", site.from)] {
-        let output = site.run(&line);
+        let output = site.output(&line);
         let is_told = String::from_utf8_lossy(&output.stdout).contains("INCOMPLETE");
         assert!(output.status.code() == Some(3) && is_told, "{output:?}");
     }
-    let nearest = said.split("--at ").last().unwrap();
-    let nearest = nearest.split_whitespace().next().unwrap();
+    let nearest = offered_time(&said);
     site.json(&format!("{restore} --at {nearest}"));
 }

@@ -20,14 +20,12 @@ use net::request::{ReplyHead, RequestHead};
 use tempfile::TempDir;
 
 use crate::ports::{free_address, free_nodes};
-use crate::processes::{CLUSTER, PATIENCE, output_of, quorate};
+use crate::processes::{CLUSTER, PATIENCE, quorate};
+use crate::shell::Shell;
 
 /// Runs a command in the folder `base`, and returns its output. Panics if it fails.
 fn run(base: &Path, line: &str) -> String {
-    let words: Vec<&str> = line.split(' ').collect();
-    let output = output_of(quorate(&words).current_dir(base));
-    assert!(output.status.success(), "{line}: {output:?}");
-    String::from_utf8(output.stdout).expect("text")
+    Shell::new(base).text(line)
 }
 
 /// Returns a folder with the certificates of node 1 and of these holders, such as `client a`.

@@ -6,29 +6,32 @@ mod customers;
 mod matrix;
 mod places;
 
-use std::path::Path;
-use std::process::Stdio;
-
 use serde_json::{Value, json};
 
+use crate::cluster::Cluster;
 use crate::http::client::Http;
 use crate::http::{alone, flagged, open_accounts, transfer};
-use crate::processes::{CLUSTER, Nodes, output_of, quorate, until};
+use crate::processes::{CLUSTER, output_of, quorate, until};
+use crate::shell::Shell;
 
 /// A folder with the keys of three approvers, and the flags that name their cluster.
-pub(crate) struct Office<'a> {
-    base: &'a Path,
+pub(crate) struct Office {
+    shell: Shell,
     cluster: u64,
-    flags: String,
     approvers: String,
 }
 
-impl<'a> Office<'a> {
-    pub(crate) fn open(base: &'a Path, cluster: u64, flags: String) -> Self {
+impl Office {
+    /// Opens an office in the folder of a cluster.
+    fn of(cluster: &Cluster) -> Self {
+        let flags = format!("--addresses {}", cluster.at());
+        Self::open(cluster.local().with(&flags), cluster.target.cluster)
+    }
+
+    pub(crate) fn open(shell: Shell, cluster: u64) -> Self {
         let mut office = Self {
-            base,
+            shell,
             cluster,
-            flags,
             approvers: String::new(),
         };
         for name in ["compliance", "risk", "safe"] {
@@ -42,25 +45,14 @@ impl<'a> Office<'a> {
 
     /// Runs a command without the cluster's flags. Returns its exit code and all its output.
     fn local(&self, line: &str) -> (i32, String) {
-        let mut command = quorate(&Vec::from_iter(line.split(' ')));
-        let output = output_of(command.current_dir(self.base).stderr(Stdio::piped()));
-        (
-            output.status.code().expect("it exits"),
-            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
-        )
+        let (code, said) = self.shell.with("").run(line);
+        (code.expect("it exits"), said)
     }
 
     /// Runs a command against the cluster, and checks its exit code and a part of its output.
     #[track_caller]
     pub(crate) fn expect(&self, line: &str, code: i32, part: &str) -> String {
-        let told = self.local(&format!("{line} {}", self.flags));
-        assert!(
-            told.0 == code && told.1.contains(part),
-            "{line}: {}\n{}",
-            told.0,
-            told.1
-        );
-        told.1
+        self.shell.ends(line, code, &[part])
     }
 
     #[track_caller]
@@ -74,7 +66,7 @@ impl<'a> Office<'a> {
             "cluster = {}\nversion = {version}\nfrom = {from}\n[approvers]\n{}{rest}",
             self.cluster, self.approvers
         );
-        std::fs::write(self.base.join("r.toml"), text).expect("it is writable");
+        std::fs::write(self.shell.base.join("r.toml"), text).expect("it is writable");
     }
 
     fn sign(&self, name: &str) -> String {
@@ -112,21 +104,16 @@ refuse = true
 answer = "debit_account_already_closed"
 "#;
 
-fn node(base: &Path) -> (Nodes, Office<'_>, Http) {
-    let (node, address, api) = alone(base, &[]);
-    let mut http = Http::to(api);
+fn node() -> (Cluster, Office, Http) {
+    let (cluster, mut http) = alone("");
     open_accounts(&mut http);
-    (
-        node,
-        Office::open(base, CLUSTER, format!("--addresses {address}")),
-        http,
-    )
+    let office = Office::of(&cluster);
+    (cluster, office, http)
 }
 
 #[test]
 fn a_version_needs_its_cluster_its_number_and_two_signatures_of_its_present_text() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (_node, mut office, _) = node(base.path());
+    let (_cluster, mut office, _) = node();
     office.expect("rules show", 1, "has no rules");
     office.expect("rules put r.toml", 2, "E1110");
     office.write(1, PAST, "[[rule]]\nnaem = 'x'\n");
@@ -151,7 +138,7 @@ fn a_version_needs_its_cluster_its_number_and_two_signatures_of_its_present_text
     office.expect("rules put r.toml", 0, "the newest version already");
     assert_eq!(
         office.expect("rules show", 0, ""),
-        std::fs::read_to_string(base.path().join("r.toml")).expect("it exists")
+        std::fs::read_to_string(office.shell.base.join("r.toml")).expect("it exists")
     );
     office.prepare(1, "");
     office.expect("rules put r.toml", 1, "version = 2");
@@ -177,8 +164,7 @@ fn a_version_needs_its_cluster_its_number_and_two_signatures_of_its_present_text
 
 #[test]
 fn a_new_approver_proves_their_key_and_a_waiting_version_hides_no_change() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (_node, mut office, _) = node(base.path());
+    let (_cluster, mut office, _) = node();
     let real = office.approvers.clone();
     office.approvers += &format!("spare = 'ed25519:{}'\n", "4".repeat(64));
     office.prepare(1, RULES);
@@ -211,18 +197,15 @@ fn a_new_approver_proves_their_key_and_a_waiting_version_hides_no_change() {
 
 #[test]
 fn an_import_that_the_rules_would_refuse_is_not_begun() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (from, to) = (base.path().join("from"), base.path().join("to"));
     let gateway = crate::ports::free_address(1);
-    let (_source, _, api) = alone(&from, &[&format!("--tigerbeetle={gateway}")]);
-    let mut http = Http::to(api);
+    let (_source, mut http) = alone(&format!("--tigerbeetle={gateway}"));
     open_accounts(&mut http);
     assert_eq!(
         [10, 11, 12].map(|id| pay(&mut http, id, 40)),
         ["created"; 3]
     );
-    let (_target, address, _) = alone(&to, &[]);
-    let office = Office::open(base.path(), CLUSTER, format!("--addresses {address}"));
+    let (target, _) = alone("");
+    let office = Office::of(&target);
     office.expect("status --until healthy", 0, "");
     office.put(1, RULES);
     let import = format!("import --from {gateway} --from-cluster {CLUSTER}");
@@ -258,15 +241,14 @@ fn pay(http: &mut Http, id: u64, amount: u64) -> String {
 
 #[test]
 fn rules_are_tried_counted_enforced_explained_reported_and_audited() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (_node, office, mut http) = node(base.path());
+    let (_cluster, office, mut http) = node();
     assert_eq!(pay(&mut http, 10, 70), "created");
     office.write(1, PAST, &RULES.replace("100", "69"));
     office.expect("rules try r.toml", 0, "would have refused 1 of 1 transfers");
     office.put(1, RULES);
     assert_eq!(pay(&mut http, 11, 10), "created");
     let used = office.expect("rules try r.toml --counts =yearly", 0, ",1,1,70\n");
-    std::fs::write(base.path().join("used.csv"), used).expect("it is writable");
+    std::fs::write(office.shell.base.join("used.csv"), used).expect("it is writable");
     assert_eq!(
         office.json("rules count =yearly used.csv")["totals"][0]["created"],
         1
@@ -298,7 +280,7 @@ fn rules_are_tried_counted_enforced_explained_reported_and_audited() {
 }
 
 /// Freezes an account whose chain then fails, and finds each step in the audit trail.
-fn freeze_and_audit(office: &Office<'_>, http: &mut Http) {
+fn freeze_and_audit(office: &Office, http: &mut Http) {
     let checkpoint = office.json("rules log")["checkpoint"]
         .as_str()
         .expect("a checkpoint")
@@ -320,7 +302,7 @@ fn freeze_and_audit(office: &Office<'_>, http: &mut Http) {
     );
     until("the chain has ended", || {
         office
-            .local(&format!("rules why 15 {}", office.flags))
+            .local(&format!("rules why 15 {}", office.shell.flags))
             .1
             .contains("frozen accounts")
     });
@@ -372,8 +354,7 @@ fn the_benchmark_of_sites_makes_small_and_large_payments() {
 
 #[test]
 fn a_limited_client_posts_its_pending_transfer_without_naming_the_ledger() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (_node, office, mut http) = node(base.path());
+    let (_cluster, office, mut http) = node();
     office.put(1, "[clients]\nlocal = { read = [1], pay = [1] }");
     let pending = flagged(transfer(10, (1, 2), 5, 1), "pending");
     assert_eq!(http.write("/v1/transfers", &json!([pending])), ["created"]);

@@ -1,13 +1,12 @@
 //! Tests that no output, log line or reply of a process contains a private key.
 
-use std::fs::File;
 use std::path::Path;
-use std::process::Stdio;
 
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
 
-use crate::processes::{CLUSTER, client, create_accounts, layout_of, quorate, signal, until};
+use crate::cluster::Cluster;
+use crate::processes::{CLUSTER, create_accounts};
 
 /// Returns the texts that would reveal a key: the lines of its PEM file, and its secret bytes in
 /// hexadecimal and as a list of numbers.
@@ -30,24 +29,15 @@ fn secrets(path: &Path) -> Vec<String> {
     found
 }
 
-/// Runs a command and returns all its output.
-fn said(base: &Path, arguments: &[&str]) -> String {
-    let mut command = quorate(arguments);
-    command.current_dir(base).stdout(Stdio::piped());
-    let output = command.stderr(Stdio::piped()).output();
-    let output = output.expect("the binary runs");
-    String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
-}
-
 #[test]
 fn no_key_shows_in_logs_answers_and_errors() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let base = base.path();
-    let cluster = CLUSTER.to_string();
-    let new = ["cert", "new", "--domain", "bank.example", "--cluster"];
-    let new = [&new[..], &[&cluster, "--nodes", "3"]].concat();
-    let mut all = said(base, &new);
-    all += &said(base, &["cert", "add", "client", "payments"]);
+    let mut cluster = Cluster::of(3).formatted();
+    let shell = cluster.local();
+    let (base, said) = (&shell.base, |line: &str| shell.run(line).1);
+    let mut all = said(&format!(
+        "cert new --domain bank.example --cluster {CLUSTER} --nodes 3"
+    ));
+    all += &said("cert add client payments");
     let holders = [
         "node-1",
         "node-2",
@@ -57,44 +47,28 @@ fn no_key_shows_in_logs_answers_and_errors() {
     ];
     let keys = || holders.map(|holder| secrets(&base.join("tls").join(holder).join("key.pem")));
     let before = keys();
-    let (layout, folders) = layout_of(base, 1);
-    let log = base.join("log");
-    let start = |(at, folder): (usize, &String)| {
-        let mut command = quorate(&["start", "--data-dir", folder, "--io", "threads"]);
-        let log = File::options().append(true).create(true).open(&log);
-        command
-            .args(["--reserve-transfers", "0", "--log", "trace", "--tls"])
-            .arg(base.join(format!("tls/node-{}", at + 1)))
-            .stderr(log.expect("a log"));
-        command.spawn().expect("the binary runs")
-    };
-    let nodes: Vec<_> = folders.iter().enumerate().map(start).collect();
+    cluster.start_all("--log trace --tls tls/node-#");
     let tls = engine::tls::Tls::open(&base.join("tls/client-payments")).expect("good files");
     all += &format!("{tls:?}");
-    let mut payments = client(&layout, 1).with_tls(tls);
+    let mut payments = cluster.client(1).with_tls(tls);
     create_accounts(&mut payments);
 
-    let address = layout.nodes[0].address.to_string();
-    let status = ["status", "--output", "json", "--cluster", &cluster];
-    let status = [&status[..], &["--addresses", &address, "--tls"]].concat();
-    all += &said(base, &[&status[..], &["tls/operator-admin"]].concat());
-    all += &said(base, &[&status[..], &["tls/client-payments"]].concat());
-    all += &said(base, &["cert", "renew", "tls/node-1"]);
-    all += &said(base, &["cert", "revoke", "tls/client-payments"]);
-    all += &said(base, &["cert", "list"]);
+    let status = format!(
+        "status --output json --cluster {CLUSTER} --addresses {}",
+        cluster.address(0)
+    );
+    all += &said(&format!("{status} --tls tls/operator-admin"));
+    all += &said(&format!("{status} --tls tls/client-payments"));
+    all += &said("cert renew tls/node-1");
+    all += &said("cert revoke tls/client-payments");
+    all += &said("cert list");
     // A key file in place of a certificate is refused, and not printed.
     let key = base.join("tls/client-payments/key.pem");
     std::fs::copy(&key, base.join("tls/node-2/cert.pem")).expect("it is ours");
-    all += &said(base, &["cert", "renew", "tls/node-2"]);
-    let logged = || std::fs::read_to_string(&log).expect("a log");
-    until("the nodes have seen the files", || {
-        logged().contains("the old ones stay in force")
-    });
-    for mut node in nodes {
-        signal(node.id(), "-TERM");
-        node.wait().expect("it ends");
-    }
-    all += &logged();
+    all += &said("cert renew tls/node-2");
+    cluster.log(1).says("the old ones stay in force");
+    cluster.stop(&[0, 1, 2]);
+    all.extend((0..3).map(|node| cluster.log(node).text()));
 
     assert!(
         all.contains("node/1, serial number"),

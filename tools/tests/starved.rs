@@ -5,13 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use engine::{GroupId, Layout};
-use ledger::instruction::operation;
-use zerocopy::IntoBytes;
+use bench::options::Io;
+use rustix::process::Signal;
 
-use crate::processes::{
-    Nodes, client, create_accounts, layout, signal, transfers, try_status, until,
-};
+use crate::cluster::Cluster;
+use crate::processes::{SetOnDrop, create_accounts, create_transfers, transfers, until};
 
 /// The time for which the starved process runs in each half second. Its peers hear from it often
 /// enough that they start no election.
@@ -20,53 +18,34 @@ const STANDS: Duration = Duration::from_millis(490);
 /// The number of further requests during which the starved node must not regain the leadership.
 const REQUESTS: u128 = 300;
 
-/// A guard that stops the starving thread when it is dropped, even if the test panics.
-struct Over<'a>(&'a AtomicBool);
-
-impl Drop for Over<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 /// Returns the leader's id as reported by a node other than `starved`.
-fn leader(layout: &Layout, starved: Option<u64>) -> Option<u64> {
-    let others = layout.nodes.iter();
-    let mut others = others.filter(|node| Some(u64::from(node.id)) != starved);
-    others.find_map(|node| {
-        let told = try_status(node.address)?;
-        let leader = told["groups"][0]["leader"].as_u64();
-        leader.filter(|node| *node != 0)
-    })
+fn leader(cluster: &Cluster, starved: Option<u64>) -> Option<u64> {
+    let mut others = (0..3).filter(|node| Some(cluster.id(*node).into()) != starved);
+    others.find_map(|node| cluster.group(node)["leader"].as_u64().filter(|id| *id != 0))
 }
 
-fn gives_way(io: &str) {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (layout, folders) = layout(base.path());
-    let nodes = Nodes::start(&folders, io, &[]);
-    let mut admin = client(&layout, 1);
+fn gives_way(io: Io) {
+    let cluster = Cluster::of(3).io(io).started();
+    let mut admin = cluster.client(1);
     create_accounts(&mut admin);
-    let starved = leader(&layout, None).expect("it took accounts");
-    let pid = nodes.pid(u32::try_from(starved).expect("a node"));
+    let starved = leader(&cluster, None).expect("it took accounts");
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
         scope.spawn(|| {
             while !is_over.load(Ordering::Relaxed) {
-                signal(pid, "-STOP");
+                cluster.signal(starved as usize - 1, Signal::STOP);
                 thread::park_timeout(STANDS);
-                signal(pid, "-CONT");
+                cluster.signal(starved as usize - 1, Signal::CONT);
                 thread::park_timeout(RUNS);
             }
         });
         let mut nth = 0;
         let mut send = || {
-            let body = transfers(1 + nth, 1).as_bytes().to_vec();
-            let sent = admin.request(GroupId(0), operation::CREATE_TRANSFERS, body);
             nth += 1;
-            sent.expect("a quorum is well");
+            create_transfers(&mut admin, &transfers(nth, 1));
         };
-        let is_led_elsewhere = || leader(&layout, Some(starved)).is_some_and(|now| now != starved);
-        let _over = Over(&is_over);
+        let is_led_elsewhere = || leader(&cluster, Some(starved)).is_some_and(|now| now != starved);
+        let _over = SetOnDrop(&is_over);
         until("another node leads", || {
             send();
             is_led_elsewhere()
@@ -80,10 +59,10 @@ fn gives_way(io: &str) {
 
 #[test]
 fn a_starved_leader_gives_way_under_glommio() {
-    gives_way("glommio");
+    gives_way(Io::Glommio);
 }
 
 #[test]
 fn a_starved_leader_gives_way_under_threads() {
-    gives_way("threads");
+    gives_way(Io::Threads);
 }

@@ -11,8 +11,9 @@ use net::tigerbeetle::Release;
 use net::tigerbeetle::message::{Announced, Envelope, Message, Ping};
 use serde_json::Value;
 
+use crate::cluster::Node;
 use crate::ports::free_address;
-use crate::processes::{Ends, PATIENCE, quorate, signal, until};
+use crate::processes::{PATIENCE, quorate, signal, until};
 
 /// A cluster number that uses all 128 bits, like the random ones that TigerBeetle suggests.
 const CLUSTER: u128 = 0x9f3c_5d11_02ab_4e77_8c60_19fe_d2b4_7a35;
@@ -69,32 +70,22 @@ fn a_gateway_without_open_files_takes_clients_again_when_there_are_some(io: &str
     let base = tempfile::tempdir().expect("a temporary folder");
     let folder = format(&base.path().join("node"));
     let address = free_address(1);
-    let limited = format!("ulimit -S -n 48; ulimit -H -n {FILES}; exec \"$0\" \"$@\"");
-    let mut command = Command::new("sh");
-    command.args(["-c", &limited, env!("CARGO_BIN_EXE_quorate"), "start"]);
-    command.args([
-        "--data-dir",
-        &folder,
-        "--io",
-        io,
-        "--reserve-transfers",
-        "0",
-    ]);
-    command.args(["--tigerbeetle", &address.to_string()]);
-    let node = Ends(command.stdin(Stdio::null()).spawn().expect("a shell"));
+    let limited = limited(&format!("ulimit -S -n 48; ulimit -H -n {FILES}"));
+    let flags = format!("--io {io} --reserve-transfers 0 --tigerbeetle {address}");
+    let node = Node::start_as(limited, Path::new(&folder), &flags);
     until("the gateway answers", || {
         connect(address).and_then(ping).is_some()
     });
     let files = FILES.to_string();
     assert_eq!(
-        open_files(node.0.id()),
+        open_files(node.process.child.id()),
         [files.clone(), files],
         "it is raised"
     );
 
     // The kernel queues these connections, and the gateway runs out of files while accepting them.
     let crowd: Vec<TcpStream> = (0..2 * FILES).filter_map(|_| connect(address)).collect();
-    let descriptors = format!("/proc/{}/fd", node.0.id());
+    let descriptors = format!("/proc/{}/fd", node.process.child.id());
     until("no file is left", || {
         let open = std::fs::read_dir(&descriptors).expect("it runs").count();
         open >= FILES
@@ -216,9 +207,8 @@ fn what_file_systems_put_into_a_new_mount_keeps_nobody_from_running() {
     let named = ["--data-dir", &folder, "--cluster", "5"];
     let format = ["format", "--node", "1", "--nodes", &nodes];
     run(&[&format[..], &["--segment", "4MiB"], &named].concat());
-    let start = ["start", "--io", "threads", "--reserve-transfers", "0"];
-    let node = of_service(&[&start[..], &["--cold", &cold], &named].concat()).spawn();
-    let node = Ends(node.expect("the binary runs"));
+    let flags = format!("--cluster 5 --io threads --reserve-transfers 0 --cold {cold}");
+    let node = Node::start_as(of_service(&[]), Path::new(&folder), &flags);
     until("it is healthy", || {
         let mut status = of_service(&["status", "--cluster", "5", "--addresses", &address]);
         status.output().is_ok_and(|said| said.status.success())
@@ -261,9 +251,8 @@ fn little_memory_that_may_be_locked_keeps_nobody_from_running() {
     let format = ["format", "--node", "1", "--nodes", &nodes];
     let made = limited(&[&format[..], &["--segment", "4MiB"], &named].concat()).output();
     assert!(made.expect("the binary runs").status.success());
-    let start = ["start", "--reserve-transfers", "0"];
-    let node = limited(&[&start[..], &named].concat()).spawn();
-    let _node = Ends(node.expect("the binary runs"));
+    let flags = "--cluster 5 --reserve-transfers 0";
+    let _node = Node::start_as(limited(&[]), Path::new(&folder), flags);
     until("it is healthy", || {
         let mut status = limited(&["status", "--cluster", "5", "--addresses", &address]);
         status.output().is_ok_and(|said| said.status.success())

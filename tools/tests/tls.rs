@@ -5,105 +5,65 @@ mod commands;
 mod lifetimes;
 
 use std::net::SocketAddr;
-use std::path::Path;
-use std::process::Stdio;
+use std::path::{Path, PathBuf};
 
+use bench::options::Io;
 use engine::tls::Tls;
-use engine::{Client, Layout, LedgerClient, LedgerClientError};
-use serde_json::Value;
+use engine::{Client, LedgerClient, LedgerClientError};
+use rustix::process::Signal;
 
 use crate::caller::Caller;
+use crate::cluster::{Builder, Cluster, caller_at};
 use crate::ports::free_address;
-use crate::processes::{
-    CLUSTER, Ends, Nodes, client, create_accounts, create_transfers, layout, quorate, signal,
-    transfers, until,
-};
+use crate::processes::{CLUSTER, Ends, copy, create_accounts, create_transfers, transfers, until};
+use crate::shell::{Shell, trouble};
 
 /// Makes the certificates of three nodes and of a client, an auditor and an operator.
 fn certificates(base: &Path) {
-    let cluster = CLUSTER.to_string();
-    let new = [
-        "cert",
-        "new",
-        "--domain",
-        "bank.example",
-        "--cluster",
-        &cluster,
-        "--nodes",
-        "3",
-    ];
-    run(base, &new);
-    run(base, &["cert", "add", "client", "payments"]);
-    run(base, &["cert", "add", "auditor", "books"]);
-}
-
-/// Runs a command in the folder `base`, asserts that it succeeds, and returns its JSON output.
-fn run(base: &Path, arguments: &[&str]) -> Value {
-    let (text, told, code) = outcome(base, arguments);
-    assert_eq!(code, Some(0), "{arguments:?}: {told}");
-    serde_json::from_str(&text).expect("a document")
-}
-
-fn outcome(base: &Path, arguments: &[&str]) -> (String, String, Option<i32>) {
-    let mut command = quorate(arguments);
-    command.args(["--output", "json"]).current_dir(base);
-    let output = command.stdout(Stdio::piped()).output();
-    let output = output.expect("the binary runs");
-    let text = |bytes| String::from_utf8(bytes).expect("text");
-    (
-        text(output.stdout),
-        text(output.stderr),
-        output.status.code(),
-    )
+    let shell = Shell::new(base);
+    shell.json(&format!(
+        "cert new --domain bank.example --cluster {CLUSTER} --nodes 3"
+    ));
+    shell.json("cert add client payments");
+    shell.json("cert add auditor books");
 }
 
 fn tls(base: &Path, holder: &str) -> Tls {
     Tls::open(&base.join("tls").join(holder)).expect("good certificates")
 }
 
-fn secured(base: &Path, layout: &Layout, identity: u128) -> Client {
-    client(layout, identity).with_tls(tls(base, "client-payments"))
+fn secured(cluster: &Cluster, identity: u128) -> Client {
+    let tls = tls(cluster.folder(), "client-payments");
+    cluster.client(identity).with_tls(tls)
 }
 
-fn addresses(layout: &Layout) -> Vec<SocketAddr> {
-    layout.nodes.iter().map(|node| node.address).collect()
-}
-
-/// Starts each node with its own certificate and these flags.
-fn start(base: &Path, folders: &[String], io: &str, more: &[&str]) -> Vec<Nodes> {
-    let node = |(id, folder): (usize, &String)| start_one(base, folder, id, io, more);
-    (1..).zip(folders).map(node).collect()
-}
-
-fn start_one(base: &Path, folder: &String, id: usize, io: &str, more: &[&str]) -> Nodes {
-    let tls = base.join(format!("tls/node-{id}")).display().to_string();
-    let flags = [&["--tls", &tls], more].concat();
-    Nodes::start(std::slice::from_ref(folder), io, &flags)
+/// Makes the certificates, and starts each node with its own. Returns the cluster and its folder.
+fn start(plan: Builder) -> (Cluster, PathBuf) {
+    let mut cluster = plan.formatted();
+    let base = cluster.folder().to_owned();
+    certificates(&base);
+    cluster.start_all("--tls tls/node-#");
+    (cluster, base)
 }
 
 #[test]
 fn the_benchmark_proves_a_run_of_random_ids_over_tls() {
     let base = tempfile::tempdir().expect("a temporary folder");
-    let load = ["--clients", "2", "--batch", "500", "--accounts", "100"];
-    let time = ["--duration", "500ms", "--warmup", "0s", "--data-dir", "."];
-    let flags = ["bench", "--tls", "--random-ids", "--io", "threads"];
-    let report = run(base.path(), &[&flags[..], &load, &time].concat());
+    let load = "--clients 2 --batch 500 --accounts 100 --duration 500ms --warmup 0s";
+    let line = format!("bench --tls --random-ids --io threads --data-dir . {load}");
+    let report = Shell::new(base.path()).json(&line);
     assert_eq!(report["passed"], true);
     assert_eq!(report["replication"]["tls"], true);
     let headline = report["headline"].as_str().expect("text");
     assert!(headline.contains(", TLS, "), "{headline}");
 }
 
-fn a_cluster_serves_over_tls_and_nobody_else(io: &str) {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let base = base.path();
-    certificates(base);
-    let (layout, folders) = layout(base);
-    let nodes = start(base, &folders, io, &[]);
-    let mut client = secured(base, &layout, 1);
+fn a_cluster_serves_over_tls_and_nobody_else(io: Io) {
+    let (mut cluster, ref base) = start(Cluster::of(3).io(io));
+    let mut client = secured(&cluster, 1);
     create_accounts(&mut client);
 
-    let places = addresses(&layout);
+    let places = cluster.addresses();
     let ledger = LedgerClient::connect_with_tls(CLUSTER, &places, tls(base, "client-payments"));
     let ledger = ledger.expect("the nodes answer");
     let created = ledger
@@ -126,43 +86,42 @@ fn a_cluster_serves_over_tls_and_nobody_else(io: &str) {
     let read = ledger.lookup_transfers(&[11]).expect("room").wait();
     assert_eq!(read.expect("clients read").len(), 0, "nothing was moved");
 
-    let named: Vec<String> = places.iter().map(ToString::to_string).collect();
-    let (named, cluster) = (named.join(","), CLUSTER.to_string());
-    let status = ["status", "--cluster", &cluster, "--addresses", &named];
-    let operator = [&status[..], &["--tls", "tls/operator-admin"]].concat();
-    until("all is well", || outcome(base, &operator).2 == Some(0));
-    let told = run(base, &operator);
+    let told = cluster
+        .remote()
+        .until("status --tls tls/operator-admin", |is_healthy, _| {
+            is_healthy
+        });
     let of_node = &told["nodes"][1]["beside"]["tls"];
     assert_eq!(
         of_node["name"],
         format!("spiffe://bank.example/quorate/{CLUSTER}/node/2")
     );
     for (flags, part) in [
-        (&[][..], "requires TLS"),
-        (&["--tls", "tls/client-payments"][..], "not allowed"),
+        ("", "requires TLS"),
+        ("--tls tls/client-payments", "not allowed"),
     ] {
-        let (text, _, code) = outcome(base, &[&status[..], flags].concat());
-        assert!(text.contains("E4011") && text.contains(part), "{text}");
-        assert_eq!(code, Some(1));
+        cluster.remote().ends(
+            &format!("status {flags} --output json"),
+            1,
+            &["E4011", part],
+        );
     }
 
-    drop(nodes);
-    let (text, _, code) = outcome(base, &["start", "--data-dir", &folders[0]]);
-    assert!(text.contains("E4009"), "{text}");
-    assert_eq!(code, Some(2));
-    let foreign = ["start", "--data-dir", &folders[0], "--tls", "tls/node-2"];
-    let (text, _, _) = outcome(base, &foreign);
+    cluster.kill_all();
+    let (shell, start) = (cluster.local(), "start --data-dir node-1 --output json");
+    shell.ends(start, 2, &["E4009"]);
+    let (_, text) = shell.run(&format!("{start} --tls tls/node-2"));
     assert!(text.contains("E4010") && text.contains("node/2"), "{text}");
 }
 
 #[test]
 fn a_cluster_serves_over_tls_and_nobody_else_under_threads() {
-    a_cluster_serves_over_tls_and_nobody_else("threads");
+    a_cluster_serves_over_tls_and_nobody_else(Io::Threads);
 }
 
 #[test]
 fn a_cluster_serves_over_tls_and_nobody_else_under_glommio() {
-    a_cluster_serves_over_tls_and_nobody_else("glommio");
+    a_cluster_serves_over_tls_and_nobody_else(Io::Glommio);
 }
 
 /// Sends one transfer, and asserts that the request succeeds.
@@ -172,24 +131,21 @@ fn transfer(client: &mut Client, id: u128) {
 
 #[test]
 fn a_cluster_changes_over_to_tls_node_by_node_and_no_request_fails() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let base = base.path();
-    let (layout, folders) = layout(base);
-    let start_plain = |folder: &String| Nodes::start(std::slice::from_ref(folder), "threads", &[]);
-    let mut nodes: Vec<Nodes> = folders.iter().map(start_plain).collect();
-    let mut plain = client(&layout, 1);
+    let mut cluster = Cluster::of(3).started();
+    let base = &cluster.folder().to_owned();
+    let mut plain = cluster.client(1);
     create_accounts(&mut plain);
     certificates(base);
     let mut id = 0;
-    for (round, more) in [&["--plain-too"][..], &[]].into_iter().enumerate() {
-        let mut secured = secured(base, &layout, 2);
+    for (round, more) in ["--plain-too", ""].into_iter().enumerate() {
+        let mut secured = secured(&cluster, 2);
         for node in 0..3 {
             let client = if round == 0 { &mut plain } else { &mut secured };
             std::thread::scope(|scope| {
                 let restart = scope.spawn(|| {
-                    signal(nodes[node].pid(1), "-TERM");
-                    nodes[node].end().for_each(drop);
-                    nodes[node] = start_one(base, &folders[node], node + 1, "threads", more);
+                    cluster.signal(node, Signal::TERM);
+                    cluster.wait(node).expect("it is ours");
+                    cluster.start(node, &format!("--tls tls/node-# {more}"));
                 });
                 // The number of transfers is bounded so that a single lookup can read them all
                 // back.
@@ -205,7 +161,7 @@ fn a_cluster_changes_over_to_tls_node_by_node_and_no_request_fails() {
         }
     }
     let tls = tls(base, "client-payments");
-    let ledger = LedgerClient::connect_with_tls(CLUSTER, &addresses(&layout), tls);
+    let ledger = LedgerClient::connect_with_tls(CLUSTER, &cluster.addresses(), tls);
     let ids: Vec<u128> = (1..=id).collect();
     let read = ledger
         .expect("it answers")
@@ -217,26 +173,22 @@ fn a_cluster_changes_over_to_tls_node_by_node_and_no_request_fails() {
 
 #[test]
 fn a_stolen_certificate_is_revoked_while_the_nodes_run() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let base = base.path();
-    certificates(base);
-    let (layout, folders) = layout(base);
-    let nodes = start(base, &folders, "threads", &[]);
-    create_accounts(&mut secured(base, &layout, 1));
+    let (cluster, ref base) = start(Cluster::of(3));
+    create_accounts(&mut secured(&cluster, 1));
     let stolen = base.join("stolen");
-    copy(&base.join("tls/client-payments"), &stolen);
+    copy(base.join("tls/client-payments"), &stolen);
     let connect = |dir: &Path| {
         let tls = Tls::open(dir).expect("they fit together");
-        LedgerClient::connect_with_tls(CLUSTER, &addresses(&layout), tls)
+        LedgerClient::connect_with_tls(CLUSTER, &cluster.addresses(), tls)
     };
     let thief = connect(&stolen).expect("it is believed");
     let reads = |client: &LedgerClient| client.lookup_accounts(&[1]).expect("room").wait();
     reads(&thief).expect("it is believed");
 
-    run(base, &["cert", "renew", "tls/client-payments"]);
-    let revoked = run(base, &["cert", "revoke", "tls/client-payments"]);
+    cluster.local().json("cert renew tls/client-payments");
+    let revoked = cluster.local().json("cert revoke tls/client-payments");
     assert_eq!(revoked["revoked"].as_array().map(Vec::len), Some(2));
-    let serial = run(base, &["cert", "renew", "tls/client-payments"]);
+    let serial = cluster.local().json("cert renew tls/client-payments");
     assert!(
         !revoked
             .to_string()
@@ -246,63 +198,33 @@ fn a_stolen_certificate_is_revoked_while_the_nodes_run() {
     assert!(connect(&stolen).is_err(), "nobody answers it");
     let client = connect(&base.join("tls/client-payments")).expect("the new one is believed");
     reads(&client).expect("the new one is believed");
-    drop(nodes);
-}
-
-/// Copies the files of a folder.
-fn copy(from: &Path, to: &Path) {
-    std::fs::create_dir(to).expect("a new folder");
-    for entry in std::fs::read_dir(from).expect("it is there") {
-        let path = entry.expect("it is there").path();
-        let name = path.file_name().expect("a file");
-        std::fs::copy(&path, to.join(name)).expect("a copy, with its permissions");
-    }
 }
 
 #[test]
 fn a_client_of_tigerbeetle_reaches_a_node_through_the_proxy() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let base = base.path();
-    certificates(base);
-    let (layout, folders) = layout(base);
-    let gateways: Vec<String> = (0..3).map(|_| free_address(1).to_string()).collect();
-    let start = |(at, gateway): (usize, &String)| {
-        let more = ["--tigerbeetle", gateway];
-        start_one(base, &folders[at], at + 1, "threads", &more)
-    };
-    let nodes: Vec<Nodes> = gateways.iter().enumerate().map(start).collect();
-    create_accounts(&mut secured(base, &layout, 1));
+    let (cluster, _) = start(Cluster::of(3).with_gateways());
+    create_accounts(&mut secured(&cluster, 1));
+    let to = Vec::from_iter(cluster.ports.iter().map(|ports| ports.gateway.to_string())).join(",");
     let listen = free_address(3);
-    let (to, at) = (gateways.join(","), listen.to_string());
-    let flags = ["proxy", "--to", &to, "--listen", &at];
-    let mut proxy = quorate(&[&flags[..], &["--tls", "tls/client-payments"]].concat());
-    let _proxy = Ends(proxy.current_dir(base).spawn().expect("the binary runs"));
-    until("the proxy listens", || {
-        std::net::TcpStream::connect(listen).is_ok()
-    });
-    let mut caller = Caller::connect(listen, 9);
-    caller.envelope.cluster = CLUSTER.into();
-    caller.register();
+    let line = format!("proxy --to {to} --listen {listen} --tls tls/client-payments");
+    let _proxy = cluster.local().spawn(&line);
+    let mut caller = caller_at(listen, CLUSTER, 9);
     let created = caller.create_transfers(&transfers(1, 3));
     assert_eq!(created.len(), 3);
-    drop(nodes);
 }
 
 #[test]
 fn renewed_certificates_are_taken_up_and_bad_ones_are_told() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let base = base.path();
-    certificates(base);
-    let (layout, folders) = layout(base);
-    let nodes = start(base, &folders, "threads", &[]);
-    let mut client = secured(base, &layout, 1);
+    let (cluster, ref base) = start(Cluster::of(3));
+    let mut client = secured(&cluster, 1);
     create_accounts(&mut client);
-    let place = layout.nodes[0].address.to_string();
-    let cluster = CLUSTER.to_string();
-    let status = ["status", "--cluster", &cluster, "--addresses", &place];
-    let status = [&status[..], &["--tls", "tls/operator-admin"]].concat();
-    let told = || serde_json::from_str::<Value>(&outcome(base, &status).0).expect("a document");
-    let renewed = run(base, &["cert", "renew", "tls/node-1"]);
+    let flags = format!("--cluster {CLUSTER} --addresses {}", cluster.address(0));
+    let told = || {
+        cluster
+            .local()
+            .document(&format!("status {flags} --tls tls/operator-admin"))
+    };
+    let renewed = cluster.local().json("cert renew tls/node-1");
     let serial = &renewed["certificates"][0]["serial"];
     until("the new certificate is in force", || {
         told()["nodes"][0]["beside"]["tls"]["serial"] == *serial
@@ -310,13 +232,10 @@ fn renewed_certificates_are_taken_up_and_bad_ones_are_told() {
     transfer(&mut client, 1);
     std::fs::write(base.join("tls/node-1/cert.pem"), "half a fi").expect("it is ours");
     until("the bad one is told", || {
-        let troubles = told()["troubles"].as_array().cloned().unwrap_or_default();
-        let is_it = |trouble: &Value| trouble["what"] == "certificate_not_taken";
-        troubles.iter().any(is_it)
+        trouble(&told(), "certificate_not_taken", "").is_some()
     });
     transfer(&mut client, 2);
     assert_eq!(told()["nodes"][0]["beside"]["tls"]["serial"], *serial);
-    drop(nodes);
 }
 
 #[test]

@@ -8,51 +8,37 @@ mod stale_reads;
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::process::Stdio;
 
 use ledger::account::Account;
 use ledger::transfer::Transfer;
+use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::ports::free_address;
-use crate::processes::{quorate, signal, until};
-use crate::regions::bank::{Bank, CREATED, PAYER, Plan};
+use crate::processes::{outcome, quorate, until};
+use crate::regions::bank::{Bank, CREATED, MAP, PAYER, Plan};
 
 const DE: usize = 0;
 const US: usize = 1;
 
 /// Runs a command, and returns its exit code with its output and its errors.
 fn run(words: &[&str]) -> (Option<i32>, String) {
-    let output = quorate(words)
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .output();
-    let output = output.expect("the binary runs");
-    let text = String::from_utf8([output.stdout, output.stderr].concat());
-    (output.status.code(), text.expect("it is text"))
+    outcome(&mut quorate(words))
 }
 
 fn address_of(bank: &Bank, at: usize) -> String {
-    format!("--addresses={}", bank.regions[at].nodes[0].listen)
+    format!("--addresses={}", bank[at].address(0))
 }
 
 /// Returns the text of a region's trouble of one kind, if it has one.
 fn trouble(bank: &Bank, at: usize, what: &str) -> Option<String> {
-    let status = bank.document(at, &["status"]);
-    let found = status["troubles"]
-        .as_array()?
-        .iter()
-        .find(|one| one["what"] == what);
+    let status = bank.document(at, "status");
+    let found = crate::shell::trouble(&status, what, "");
     Some(found?["text"].as_str()?.to_owned())
 }
 
 fn until_healthy(bank: &Bank) -> Value {
-    let mut view = Value::Null;
-    until("the bank is healthy, with one map", || {
-        view = bank.document(DE, &["status", "--bank"]);
-        view["healthy"] == true && view["same_map"] == true
-    });
-    view
+    let is_healthy = |_, view: &Value| view["healthy"] == true && view["same_map"] == true;
+    bank.remote(DE).until("status --bank", is_healthy)
 }
 
 fn get(admin: SocketAddr, path: &str) -> String {
@@ -104,25 +90,17 @@ fn until_named(bank: &Bank, admin: SocketAddr) {
 
 #[test]
 fn a_stopped_region_and_a_decider_that_is_down_are_named_everywhere() {
-    let base = tempfile::tempdir().expect("a temporary folder");
     let plan = Plan {
         nodes: 3,
         ..Plan::SMALL
     };
     let deciders = [("north", 9001), ("south", 9002)];
-    let mut bank = Bank::open_as(
-        plan,
-        base.path(),
-        &[("de", 49), ("us", 1), ("jp", 81)],
-        &deciders,
-    );
-    let admin = free_address(1);
-    bank.regions[DE].nodes[2].more_flags = vec![format!("--admin={admin}")];
-    bank.regions[US].nodes[0].more_flags = ["--location=<Dallas>", "--coordinates=32.8,-96.8"]
-        .map(str::to_owned)
-        .into();
-    bank.start_node(DE, 2, "bank.toml");
-    bank.start(US, "bank.toml");
+    let mut bank = Bank::open(plan, &[("de", 49), ("us", 1), ("jp", 81)], &deciders);
+    let admin = bank[DE].ports[2].admin;
+    bank.regions[DE].more_flags[2] = format!("--admin={admin}");
+    bank.regions[US].more_flags[0] = "--location=<Dallas> --coordinates=32.8,-96.8".into();
+    bank.start_node(DE, 2, MAP);
+    bank.start(US, MAP);
     let view = until_healthy(&bank);
     assert_eq!(
         view["regions"][DE]["nodes"].as_array().map(Vec::len),
@@ -133,31 +111,30 @@ fn a_stopped_region_and_a_decider_that_is_down_are_named_everywhere() {
     until("the payments show as traffic", || {
         sent.push(bank.payment(1 + sent.len() as u128, DE, &[US], 5));
         client.create_transfers(&sent[sent.len() - 1]);
-        let view = bank.document(2, &["status", "--bank"]);
+        let view = bank.document(2, "status --bank");
         view["regions"][US]["links"]["de"]["incoming_per_second"].as_f64() > Some(0.0)
     });
     bank.check(&sent);
 
-    signal(bank.regions[US].pid(), "-STOP");
-    bank.kill(3, 0);
+    bank[US].signal(0, Signal::STOP);
+    bank[3].kill(0);
     until_named(&bank, admin);
     assert_eq!(
-        bank.document(DE, &["status", "--bank"])["regions"][DE]["decider"],
+        bank.document(DE, "status --bank")["regions"][DE]["decider"],
         "south"
     );
     sent.push(bank.payment(5_000, DE, &[2], 5));
     assert_eq!(client.create_transfers(&sent[sent.len() - 1]), [CREATED; 2]);
 
-    signal(bank.regions[US].pid(), "-CONT");
-    bank.start(3, "bank.toml");
+    bank[US].signal(0, Signal::CONT);
+    bank.start(3, MAP);
     until_healthy(&bank);
     bank.check(&sent);
 }
 
 #[test]
 fn a_trace_follows_a_payment_through_its_regions_and_its_decider() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let mut bank = Bank::open(base.path(), &[("de", 49), ("us", 1)], &[("north", 9001)]);
+    let mut bank = Bank::open(Plan::SMALL, &[("de", 49), ("us", 1)], &[("north", 9001)]);
     until_healthy(&bank);
     let (mut client, payment) = (bank.client(DE), bank.payment(7, DE, &[US], 5));
     let local = Transfer::new(99, bank.regions[DE].ledger(), 1).between(PAYER, PAYER + 1);
@@ -165,7 +142,7 @@ fn a_trace_follows_a_payment_through_its_regions_and_its_decider() {
     assert_eq!(client.create_transfers(&payment), [CREATED; 2]);
     assert_eq!(bank.check(std::slice::from_ref(&payment)), 1);
     let flags = [(DE, "de"), (US, "us"), (2, "north")]
-        .map(|(at, name)| format!("--region={name}={}", bank.regions[at].nodes[0].listen));
+        .map(|(at, name)| format!("--region={name}={}", bank[at].address(0)));
     let trace = |id: &str, regions: usize| {
         let words = ["trace", id, "--output=json", "--timeout=1s"]
             .into_iter()
@@ -208,7 +185,7 @@ fn a_trace_follows_a_payment_through_its_regions_and_its_decider() {
         serde_json::json!([1, 9001])
     );
     assert_eq!([trace("99", 3).0, trace("98", 3).0], [Some(3); 2]);
-    bank.kill(2, 0);
+    bank[2].kill(0);
     let (_, partial) = trace("112", 3);
     assert_eq!(partial["steps"].as_array().map(Vec::len), Some(4));
     assert!(
@@ -224,16 +201,14 @@ fn a_bundle_has_the_bank_but_no_secret_account_or_amount() {
     const ACCOUNT: u128 = 731_905_517_733_190_551;
     const AMOUNT: u128 = 864_200_119_753_112_357;
     const TOKEN: &str = "a-token-that-nobody-may-see";
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let mut bank = Bank::open(base.path(), &[("de", 49), ("us", 1)], &[]);
-    let file = |name: &str| base.path().join(name);
+    let mut bank = Bank::open(Plan::SMALL, &[("de", 49), ("us", 1)], &[]);
+    let base = bank.path("");
+    let file = |name: &str| base.join(name);
     std::fs::write(file("token"), TOKEN).expect("writable");
-    let flags = [
-        format!("--admin={}", free_address(1)),
-        format!("--admin-token-file={}", file("token").display()),
-    ];
-    bank.regions[DE].nodes[0].more_flags = flags.into();
-    bank.start(DE, "bank.toml");
+    let (admin, token) = (bank[DE].ports[0].admin, file("token"));
+    bank.regions[DE].more_flags[0] =
+        format!("--admin={admin} --admin-token-file={}", token.display());
+    bank.start(DE, MAP);
     until_healthy(&bank);
     let (mut client, mut payment) = (bank.client(DE), bank.payment(7, DE, &[US], AMOUNT));
     assert_eq!(
@@ -245,8 +220,8 @@ fn a_bundle_has_the_bank_but_no_secret_account_or_amount() {
     // The error in this map quotes the account.
     let wrong = bank
         .map()
-        .replace("us = [", &format!("us = [\"{ACCOUNT}x\", "));
-    std::fs::write(file("bank.toml"), wrong).expect("writable");
+        .replace("\"us\" = [", &format!("\"us\" = [\"{ACCOUNT}x\", "));
+    bank.write(MAP, &wrong);
     until("the map is refused", || {
         trouble(&bank, DE, "map_not_taken").is_some()
     });
@@ -262,14 +237,13 @@ fn a_bundle_has_the_bank_but_no_secret_account_or_amount() {
     let bundle: Value = serde_json::from_str(&text).expect("a document");
     assert_eq!(bundle["bank"]["regions"][US]["health"], "healthy");
     assert_eq!(bundle["status"]["troubles"][0]["what"], "map_not_taken");
-    let core = &bundle["cores"][bank.regions[DE].nodes[0].listen.to_string()][0];
+    let core = &bundle["cores"][bank[DE].address(0).to_string()][0];
     assert!(
         core["status"]["groups"][0]["commit"].as_u64() > Some(0)
             && core["histograms_base64"].is_string(),
         "{core}"
     );
-    let key =
-        std::fs::read_to_string(file("bank/region-de/key.pem")).expect("the region has a key");
+    let key = std::fs::read_to_string(file("tls/region-de/key.pem")).expect("the region has a key");
     let key = key.lines().nth(1).expect("it has a second line").to_owned();
     for hidden in [
         ACCOUNT.to_string(),

@@ -14,10 +14,10 @@ use cold::store::remote::Remote;
 use serde_json::Value;
 
 use super::{fill, json, quorate};
-use crate::operator::{Node, format, format_as, lone};
-use crate::ports::free_address;
+use crate::cluster::Cluster;
+use crate::operator::format;
 use crate::processes::{
-    CLUSTER, client, create_accounts, create_transfers, large_transfers, transfers, until,
+    CLUSTER, create_accounts, create_transfers, large_transfers, transfers, until,
 };
 
 /// Runs a command that must fail with this error, and returns its message.
@@ -57,11 +57,10 @@ fn on_store(folder: &Path, keys: &str, procedure: impl AsyncFnOnce(&Store)) {
 
 /// Runs a node until its store can restore two requests, and returns the time of the second.
 fn back_up(base: &Path, cold: &str) -> u64 {
-    let (dir, address) = (base.join("node"), free_address(1));
-    format(&dir, "1", &format!("1={address}"), &[]);
-    let flags = format!("{cold} --cold-every 200ms");
-    let _node = Node::start(&dir, &Vec::from_iter(flags.split(' ')));
-    let mut client = client(&lone(address), 1);
+    let cluster = Cluster::of(1)
+        .flags(&format!("{cold} --cold-every 200ms"))
+        .started();
+    let mut client = cluster.client(1);
     create_accounts(&mut client);
     create_transfers(&mut client, &transfers(1, 100));
     create_transfers(&mut client, &transfers(101, 100));
@@ -185,26 +184,20 @@ fn stores_of_earlier_programs_open() {
         return crate::skipping::skip("OLDER_QUORATE", why);
     };
     for older in std::env::split_paths(&list) {
-        let (base, address) = (tempfile::tempdir().expect("a folder"), free_address(1));
-        let (dir, folder) = (base.path().join("node"), base.path().join("cold"));
+        let mut cluster = Cluster::of(1).program(&older).formatted();
+        let folder = cluster.path("cold");
         std::fs::create_dir(&folder).expect("a folder");
         let cold = format!("--cold file://{}", folder.display());
-        let program = || {
-            let mut command = std::process::Command::new(&older);
-            command.env("QUORATE_ADMIN", "none");
-            command
-        };
-        format_as(program(), &dir, "1", &format!("1={address}"), &[]);
         let flags = format!("{cold} --image-after 4MiB --log-keep 4MiB --log-max 64MiB");
-        let node = Node::start_as(program(), &dir, &Vec::from_iter(flags.split(' ')));
-        let (mut client, mut firsts) = (client(&lone(address), 1), (1..).step_by(8_000));
+        cluster.start(0, &flags);
+        let (mut client, mut firsts) = (cluster.client(1), (1..).step_by(8_000));
         create_accounts(&mut client);
         until("a segment is stored", || {
             let first = firsts.next().expect("it has no end");
             create_transfers(&mut client, &large_transfers(first, 8_000));
             folder.join(cold::name::edit(0, 1)).exists()
         });
-        drop(node);
+        cluster.kill(0);
         is_no_backup(&cold);
     }
 }

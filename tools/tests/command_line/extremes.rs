@@ -10,7 +10,8 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use super::{command, quorate};
-use crate::operator::{Node, format, lone};
+use crate::cluster::Node;
+use crate::operator::{format, lone};
 use crate::ports::free_address;
 use crate::processes::{Ends, client, create_accounts, create_transfers, signal, transfers};
 
@@ -110,10 +111,10 @@ fn no_value_of_any_flag_causes_a_panic_or_reaches_the_terminal_unescaped() {
     let (base, address) = (tempfile::tempdir().expect("a folder"), free_address(1));
     let [running, stopped] = ["running", "stopped"].map(|name| base.path().join(name));
     for dir in [&running, &stopped] {
-        format(dir, "1", &format!("1={address}"), &[]);
+        format(dir, "1", &format!("1={address}"));
     }
-    let mut node = Node::start(&running, &[]);
-    node.says("this node leads");
+    let mut node = Node::start(&running, "");
+    node.log.says("this node leads");
     create_accounts(&mut client(&lone(address), 1));
     let mut all = arguments("");
     assert!(all.len() > 150, "{all:?}");
@@ -170,15 +171,15 @@ fn no_value_of_any_flag_causes_a_panic_or_reaches_the_terminal_unescaped() {
             .collect()
     });
     assert!(faults.is_empty(), "{faults}");
-    signal(node.child.0.id(), "-TERM");
-    node.says("has stopped");
+    signal(node.process.child.id(), "-TERM");
+    node.log.says("has stopped");
 }
 
 #[test]
 fn a_node_works_with_the_smallest_and_the_largest_values_that_a_check_accepts() {
     let (base, address) = (tempfile::tempdir().expect("a folder"), free_address(1));
     let dir = base.path().join(HOSTILE);
-    format(&dir, "1", &format!("1={address}"), &[]);
+    format(&dir, "1", &format!("1={address}"));
     let store = format!("file://{}/cold", base.path().display());
     let usual = [
         ("QUORATE_COLD", &*store),
@@ -265,7 +266,7 @@ fn a_word_that_is_not_utf8_and_json_are_harmless_too() {
 fn an_endless_or_overlong_file_is_refused_with_its_limit() {
     let base = tempfile::tempdir().expect("a folder");
     let base = base.path();
-    format(&base.join("n"), "1", &format!("1={}", free_address(1)), &[]);
+    format(&base.join("n"), "1", &format!("1={}", free_address(1)));
     run(
         command("cert new --domain bank.example --regions de --out bank"),
         base,

@@ -1,22 +1,23 @@
 //! The processes and files of the test: the home region with three nodes, and another region with one.
 
-use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
+use bench::testbed::{MapEntry, Regions, map_text};
 use engine::client::discovery::Discovery;
 use engine::clock::SystemClock;
 use engine::tls::Tls;
 use engine::{Client, LedgerClient};
 use serde_json::Value;
-use tempfile::TempDir;
 
 use crate::caller::Caller;
-use crate::http::client::dial;
+use crate::cluster;
+use crate::cluster::caller_at;
 use crate::ports::free_address;
-use crate::processes::{CLUSTER, Ends, PATIENCE, output_of, quorate, signal};
+use crate::processes::{CLUSTER, PATIENCE, outcome, output_of, quorate, signal};
+use crate::shell::Shell;
 
 /// The holders of certificates.
 pub(super) const SHOP: &str = "client-shop";
@@ -52,7 +53,7 @@ impl Release {
 
 pub(super) struct Node {
     pub(super) id: u32,
-    pub(super) process: Option<Ends>,
+    pub(super) process: Option<cluster::Node>,
     pub(super) folder: String,
     pub(super) site: &'static str,
     pub(super) listen: SocketAddr,
@@ -78,82 +79,14 @@ impl Node {
 
     /// Registers a new session of TigerBeetle's protocol.
     pub(super) fn caller(&self, cluster: u64) -> Caller {
-        drop(dial(self.gateway));
-        let mut caller = Caller::connect(self.gateway, SystemClock.wall().into());
-        caller.envelope.cluster = cluster.into();
-        caller.register();
-        caller
+        caller_at(self.gateway, cluster, SystemClock.wall().into())
     }
 
     /// Stops the process with SIGTERM.
     pub(super) fn stop(&mut self) {
-        let mut process = self.process.take().expect("it runs");
-        signal(process.0.id(), "-TERM");
-        assert!(process.0.wait().expect("it is ours").success());
-    }
-}
-
-/// Runs commands in the test's folder, each with the same further flags.
-#[derive(Clone)]
-pub(super) struct Shell {
-    pub(super) base: PathBuf,
-    pub(super) flags: String,
-}
-
-impl Shell {
-    pub(super) fn command(&self, line: &str) -> Command {
-        let line = format!("{line} {}", self.flags);
-        let mut command = quorate(&Vec::from_iter(line.split_whitespace()));
-        command.current_dir(&self.base).env("QUORATE_LOG", "warn");
-        // The older releases have no flag for the site of an export or a standby.
-        if line.starts_with("export") || line.starts_with("restore") {
-            command.env("QUORATE_LOCATION", SITES[0]);
-        }
-        command
-    }
-
-    /// Runs a command that must succeed, and returns its output.
-    #[track_caller]
-    pub(super) fn text(&self, line: &str) -> String {
-        let output = output_of(self.command(line).stderr(Stdio::piped()));
-        let [text, log] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
-        assert!(output.status.success(), "{line}\n{text}{log}");
-        text.into_owned()
-    }
-
-    #[track_caller]
-    pub(super) fn json(&self, line: &str) -> Value {
-        serde_json::from_str(&self.text(&format!("{line} --output json"))).expect("it is JSON")
-    }
-
-    /// Runs a command that may fail. Returns whether it has succeeded, and its document.
-    pub(super) fn report(&self, line: &str) -> (bool, Value) {
-        let output = output_of(&mut self.command(&format!("{line} --output json")));
-        let document = serde_json::from_slice(&output.stdout).unwrap_or_default();
-        (output.status.success(), document)
-    }
-
-    /// Repeats a command until its result meets a condition.
-    #[track_caller]
-    pub(super) fn until(&self, line: &str, is_so: impl Fn(bool, &Value) -> bool) {
-        eventually(|| match self.report(line) {
-            (has_succeeded, document) if is_so(has_succeeded, &document) => Ok(()),
-            (_, document) if document["troubles"].is_array() => {
-                Err(format!("{line}: {:#}", document["troubles"]))
-            }
-            (_, document) => Err(format!("{line}: {document:#}")),
-        });
-    }
-}
-
-/// Repeats an attempt until it succeeds, and fails with its last error. It pauses in between, because
-/// the nodes need the processors.
-#[track_caller]
-pub(super) fn eventually(mut attempt: impl FnMut() -> Result<(), String>) {
-    let deadline = SystemClock.now().plus(PATIENCE.as_nanos() as u64);
-    while let Err(error) = attempt() {
-        assert!(SystemClock.now() < deadline, "{error}");
-        std::thread::park_timeout(Duration::from_millis(100));
+        let mut node = self.process.take().expect("it runs");
+        signal(node.process.child.id(), "-TERM");
+        assert!(node.process.child.wait().expect("it is ours").success());
     }
 }
 
@@ -173,11 +106,16 @@ pub(super) struct Deployment {
     stores: u32,
     /// The lines at the top of the map.
     pub(super) map_settings: String,
-    base: TempDir,
+    base: Regions,
 }
 
 impl Deployment {
     pub(super) fn found(older: Option<PathBuf>, seed: u64) -> Self {
+        let files = Regions::new(
+            quorate(&[]),
+            &["home", "abroad"],
+            Some(&std::env::temp_dir()),
+        );
         let home = (1..).zip(SITES);
         let home = home.map(|(id, site)| Node::new(id, format!("node-{id}"), site));
         let mut this = Self {
@@ -191,11 +129,10 @@ impl Deployment {
             bucket: bucket(seed),
             stores: 0,
             map_settings: "patience = '1h'".to_owned(),
-            base: tempfile::tempdir().expect("a temporary folder"),
+            base: files.expect("the certificates of the regions"),
         };
         this.store = this.new_store(true);
         this.run("keys new home.keys");
-        this.run("cert new --domain bank.example --regions home,abroad --out regions");
         this.certify();
         this.write_map();
         let home = format!("--cluster {CLUSTER} --groups 2 --nodes {}", this.listed());
@@ -203,8 +140,12 @@ impl Deployment {
         let all = this.nodes.iter().map(|node| (node, &home));
         for (node, flags) in all.chain([(&this.abroad, &abroad)]) {
             let line = format!("format --segment 4MiB --node {} {flags}", node.id);
-            let formatted = this.spawn(node, &line).0.wait();
-            assert!(formatted.expect("it is ours").success());
+            let mut format = this.program();
+            format
+                .args(line.split(' '))
+                .args(["--data-dir", &node.folder]);
+            let (code, said) = outcome(&mut format);
+            assert_eq!(code, Some(0), "{said}");
         }
         this.start_abroad();
         this.start_all();
@@ -213,14 +154,15 @@ impl Deployment {
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
-        self.base.path().join(name)
+        self.base.folder().join(name)
     }
 
     /// Returns a shell for commands that need no node.
     pub(super) fn local(&self) -> Shell {
         Shell {
-            base: self.path(""),
-            flags: String::new(),
+            // The older releases have no flag for the site of an export or a standby.
+            variables: &[("QUORATE_LOG", "warn"), ("QUORATE_LOCATION", SITES[0])],
+            ..Shell::new(self.base.folder())
         }
     }
 
@@ -294,19 +236,27 @@ impl Deployment {
     }
 
     pub(super) fn write_map(&self) {
-        let peering = Vec::from_iter(self.nodes.iter().map(|node| node.peering.to_string()));
-        let mut home = format!("cluster = {}\npeering = {peering:?}", self.cluster);
-        if self.cluster > CLUSTER {
-            home += &format!("\nsucceeds = {:?}", Vec::from_iter(CLUSTER..self.cluster));
-        }
-        let map = format!(
-            "{}\n[[region]]\nname = 'home'\n{home}\ngroups = 2\nledgers = ['1..999']\n\
-             [[region]]\nname = 'abroad'\ncluster = {ABROAD}\nledgers = ['1000..1999']\n\
-             peering = ['{}']\naccounts_of = {{ home = [{SETTLEMENT_ABROAD}] }}\n",
-            self.map_settings, self.abroad.peering
-        );
-        fs::write(self.path("map.new"), map.replace('\'', "\"")).expect("it is writable");
-        fs::rename(self.path("map.new"), self.path("map.toml")).expect("it is writable");
+        let mut home = MapEntry {
+            name: "home".to_owned(),
+            cluster: self.cluster,
+            groups: 2,
+            peering: self.nodes.iter().map(|node| node.peering).collect(),
+            succeeds: (CLUSTER..self.cluster).collect(),
+            ..MapEntry::default()
+        };
+        let mut abroad = MapEntry {
+            name: "abroad".to_owned(),
+            cluster: ABROAD,
+            peering: vec![self.abroad.peering],
+            accounts_of: vec![("home".to_owned(), vec![SETTLEMENT_ABROAD])],
+            ..MapEntry::default()
+        };
+        home.ledgers.push(1..=999);
+        abroad.ledgers.push(1000..=1999);
+        let map = map_text(&self.map_settings, &[home, abroad]);
+        self.base
+            .write_map("map.toml", &map)
+            .expect("it is writable");
     }
 
     /// Returns the addresses below which all stores lie.
@@ -327,29 +277,31 @@ impl Deployment {
         }
     }
 
-    fn spawn(&self, node: &Node, line: &str) -> Ends {
-        let ours = || quorate(&[]);
-        let mut command = self.older.as_ref().map_or_else(ours, Command::new);
-        command.args(line.split_whitespace());
-        command.args(["--data-dir", &node.folder]);
-        command.current_dir(self.base.path()).stdout(Stdio::null());
-        command.env("QUORATE_ADMIN", "none");
-        let child = command.env("QUORATE_LOG", "warn").spawn();
-        Ends(child.expect("the binary runs"))
+    /// Returns a command that runs the nodes' program.
+    fn program(&self) -> Command {
+        let mut command = self
+            .older
+            .as_ref()
+            .map_or_else(|| quorate(&[]), Command::new);
+        command.current_dir(self.base.folder());
+        command
     }
 
-    /// Returns the command line that the nodes of both regions have in common.
+    fn spawn(&self, node: &Node, flags: &str) -> cluster::Node {
+        cluster::Node::start_as(self.program(), Path::new(&node.folder), flags)
+    }
+
+    /// Returns the flags that the nodes of both regions have in common.
     fn start_line(&self, node: &Node, region: &str) -> String {
         let mut line = format!(
-            "start --io threads --reserve-transfers 0 --awake-us 0 --image-after 2MiB \
+            "--io threads --reserve-transfers 0 --awake-us 0 --image-after 2MiB \
              --log-keep 1MiB --tigerbeetle {}",
             node.gateway
         );
         if self.release >= Release::Second {
             let peering = node.peering;
-            line += &format!(
-                " --map map.toml --region-tls regions/region-{region} --peering {peering}"
-            );
+            line +=
+                &format!(" --map map.toml --region-tls tls/region-{region} --peering {peering}");
         }
         line
     }
@@ -394,10 +346,10 @@ impl Deployment {
     pub(super) fn await_state(&self, state: &str) {
         let shell = self.shell(OPERATOR);
         let line = format!("status --until {state}");
-        let mut waiting = Ends(shell.command(&line).spawn().expect("the binary runs"));
+        let mut waiting = shell.spawn(&line);
         let deadline = SystemClock.now().plus(PATIENCE.as_nanos() as u64);
         while waiting.0.try_wait().expect("it is ours").is_none() {
-            let troubles = || shell.report("status").1["troubles"].take();
+            let troubles = || shell.document("status")["troubles"].take();
             assert!(SystemClock.now() < deadline, "{line}: {:#}", troubles());
             std::thread::park_timeout(Duration::from_millis(20));
         }

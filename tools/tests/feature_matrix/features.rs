@@ -16,14 +16,14 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use super::Bank;
 use super::deployment::{
-    ABROAD, AUDITOR, KEYS, OPERATOR, Release, SETTLEMENT_ABROAD, SHOP, SITES, TELLER, eventually,
+    ABROAD, AUDITOR, KEYS, OPERATOR, Release, SETTLEMENT_ABROAD, SHOP, SITES, TELLER,
 };
 use super::interfaces::{Interface, answer, list, number};
 use super::model::{DOLLARS, EUROS, POINTS, ledger_of, row_of};
 use crate::caller::account;
 use crate::export;
 use crate::import::Source;
-use crate::processes::{CLUSTER, Ends};
+use crate::processes::{CLUSTER, Ends, eventually, files_below};
 use crate::regions::bank::CREATED;
 use crate::rules::Office;
 use crate::rules::border::has_bytes;
@@ -324,7 +324,7 @@ pub(super) fn put_rules(bank: &mut Bank) {
          answer = 'debit_account_already_closed'\n"
     );
     let shell = deployment.shell(OPERATOR);
-    Office::open(&shell.base, deployment.cluster, shell.flags.clone()).put(version, &rules);
+    Office::open(shell.clone(), deployment.cluster).put(version, &rules);
     bank.memory.rules = (version, deployment.cluster);
     bank.model.totals.insert(SPENDER, most);
 }
@@ -496,7 +496,7 @@ fn exported_accounts(lake: &Path) -> BTreeMap<u128, [u128; 4]> {
 /// would take too long for the others.
 pub(super) fn check_exported_transfers(bank: &Bank, lake: &Path) {
     let (mut count, mut rows) = (0, Vec::new());
-    let files = export::files(&lake.join("transfers"));
+    let files = files_below(&lake.join("transfers"));
     for file in files
         .iter()
         .filter(|it| it.extension() == Some("parquet".as_ref()))

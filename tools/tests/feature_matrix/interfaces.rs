@@ -12,12 +12,13 @@ use rustls::{ClientConnection, StreamOwned};
 use serde_json::{Value, json};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::deployment::{Deployment, Release, SHOP, Shell};
+use super::deployment::{Deployment, Release, SHOP};
 use super::model::{Balances, DOLLARS, Row, row_of};
 use crate::caller::{Caller, batch};
 use crate::http::client::Http;
 use crate::processes::PATIENCE;
 use crate::regions::bank::look_up;
+use crate::shell::Shell;
 
 const LINES_MAX: u32 = 8_000;
 pub(super) const ROW_FIELDS: [&str; 4] = ["id", "debit_account_id", "credit_account_id", "amount"];

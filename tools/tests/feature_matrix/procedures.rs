@@ -7,15 +7,13 @@ use engine::CreateTransferStatus as Status;
 use serde_json::Value;
 
 use super::Bank;
-use super::deployment::{
-    AUDITOR, Deployment, KEYS, OPERATOR, Release, SHOP, Shell, TELLER, eventually,
-};
+use super::deployment::{AUDITOR, Deployment, KEYS, OPERATOR, Release, SHOP, TELLER};
 use super::features::{CASH, CUSTOMER, IMPORTED, SCHEME, check_exported_transfers, put_rules};
 use super::interfaces::{Interface, list};
 use super::model::row_of;
-use crate::export::files;
 use crate::ports::free_address;
-use crate::processes::{Ends, copy};
+use crate::processes::{Ends, copy, eventually, files_below};
+use crate::shell::Shell;
 
 pub(super) struct Procedure {
     pub(super) name: &'static str,
@@ -190,7 +188,8 @@ fn lose_objects(bank: &mut Bank) {
     }
     let deployment = &mut bank.deployment;
     let group = Path::new(&deployment.store["file://".len()..]).join("v2/0000000000000000");
-    let [chapter, index] = ["chapters", "volumes"].map(|kind| files(&group.join(kind)).remove(0));
+    let [chapter, index] =
+        ["chapters", "volumes"].map(|kind| files_below(&group.join(kind)).remove(0));
     fs::rename(&chapter, deployment.path("replica")).expect("it is ours");
     fs::remove_file(&index).expect("it is ours");
     // A node scrubs the store when it starts, and otherwise only once an hour.
@@ -228,13 +227,7 @@ fn spawn_restores(deployment: &Deployment, flags: &str) -> Vec<Ends> {
             "restore --from {store} {KEYS} --cluster {cluster} --node {id} --nodes {nodes} \
              --data-dir node-{cluster}-{id} --segment 4MiB {flags}"
         );
-        Ends(
-            deployment
-                .local()
-                .command(&line)
-                .spawn()
-                .expect("the binary runs"),
-        )
+        deployment.local().spawn(&line)
     };
     (1..=deployment.nodes.len()).map(spawn).collect()
 }
@@ -320,13 +313,7 @@ fn take_over(bank: &mut Bank) {
     lose_all_disks(bank);
     let take_over = |folder: &String| {
         let line = format!("restore --take-over {KEYS} --data-dir {folder}");
-        Ends(
-            bank.deployment
-                .local()
-                .command(&line)
-                .spawn()
-                .expect("the binary runs"),
-        )
+        bank.deployment.local().spawn(&line)
     };
     await_success(folders.iter().map(take_over).collect());
     start_successor(bank, false);
@@ -348,7 +335,7 @@ fn renew_certificates(bank: &mut Bank) {
     for holder in holders.chain([SHOP, TELLER, AUDITOR, OPERATOR]) {
         deployment.run(&format!("cert renew {tls}/{holder}"));
     }
-    deployment.run("cert renew regions/region-home regions/region-abroad");
+    deployment.run("cert renew tls/region-home tls/region-abroad");
     let [list, tls] = [&format!("{tls}/authority/revoked.txt"), &tls].map(|it| deployment.path(it));
     nodes.iter().for_each(|node| copy(&list, tls.join(node)));
     let thief = Shell {

@@ -6,7 +6,8 @@ use std::net::{SocketAddr, TcpStream};
 
 use serde_json::Value;
 
-use crate::processes::{PATIENCE, until};
+use crate::cluster::Cluster;
+use crate::processes::{PATIENCE, eventually};
 
 pub(crate) const JSON: &str = "Content-Type: application/json\r\n";
 
@@ -15,17 +16,17 @@ pub(crate) struct Http<S = TcpStream>(pub(crate) BufReader<S>);
 
 /// Connects to a port, and waits for a node that has not opened it yet.
 pub(crate) fn dial(address: SocketAddr) -> TcpStream {
-    let mut stream = None;
-    until("the API listens", || {
-        stream = TcpStream::connect(address).ok();
-        stream.is_some()
-    });
-    let stream = stream.expect("it has connected");
+    let stream = eventually(|| TcpStream::connect(address).map_err(|error| error.to_string()));
     stream.set_read_timeout(Some(PATIENCE)).expect("it is open");
     stream
 }
 
 impl Http {
+    /// Connects to the API of a node.
+    pub(crate) fn of(cluster: &Cluster, node: usize) -> Self {
+        Self::to(cluster.ports[node].http)
+    }
+
     pub(crate) fn to(address: SocketAddr) -> Self {
         Self(BufReader::new(dial(address)))
     }

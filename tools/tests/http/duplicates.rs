@@ -1,19 +1,17 @@
 //! Tests that an id stays readable, and is reported, if two groups have it.
 
-use engine::{Account, Client, GroupId, Layout, NodeAddress};
+use engine::{Account, Client, GroupId};
 use ledger::instruction::operation::CREATE_ACCOUNTS;
 use serde_json::{Value, json};
 use zerocopy::IntoBytes;
 
-use super::client::{Http, column};
+use super::client::column;
 use super::{alone, open_accounts, transfer};
-use crate::processes::{CLUSTER, output_of, quorate};
+use crate::processes::{output_of, quorate};
 
 #[test]
 fn a_duplicate_of_an_earlier_release_is_shown_and_the_trial_balance_adds_up() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (_node, address, api) = alone(base.path(), &[]);
-    let mut http = Http::to(api);
+    let (cluster, mut http) = alone("");
     open_accounts(&mut http);
     let again = json!([{ "id": 1, "ledger": 2, "code": 1 }]);
     assert_eq!(
@@ -21,7 +19,7 @@ fn a_duplicate_of_an_earlier_release_is_shown_and_the_trial_balance_adds_up() {
         ["exists_with_different_ledger"]
     );
     // A request straight to a group is not checked against the others.
-    let layout = Layout::new(CLUSTER, vec![NodeAddress { id: 1, address }], 1, 2);
+    let (layout, address) = (cluster.layout(), cluster.address(0));
     let body = Account::new(1, 2, 1).as_bytes().to_vec();
     Client::new(layout, 1)
         .request(GroupId(0), CREATE_ACCOUNTS, body)

@@ -4,23 +4,23 @@ use std::io::{BufRead, BufReader};
 use std::net::TcpStream;
 use std::process::Stdio;
 
+use rustix::process::Signal;
 use serde_json::json;
 
 use super::client::{Http, JSON};
-use super::{open_accounts, start, transfer};
-use crate::processes::{Ends, addresses_of, layout_of, quorate, signal, until};
+use super::{open_accounts, transfer};
+use crate::cluster::Cluster;
+use crate::processes::{Ends, until};
 
 const EVENTS: &str = "Accept: text/event-stream\r\n";
 
 #[test]
 fn a_clean_stop_answers_every_request_that_has_begun() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let folders = layout_of(base.path(), 1).1;
-    let mut nodes = Vec::from_iter(folders.iter().map(|folder| start(folder, &[])));
-    let api = nodes[0].1;
+    let mut cluster = Cluster::of(3).with_http().started();
+    let api = cluster.ports[0].http;
     let [mut idle, mut stream, mut slow, mut waiting] = [(); 4].map(|()| Http::to(api));
     open_accounts(&mut idle);
-    nodes.pop();
+    cluster.kill(2);
     stream
         .send("GET /v1/changes", EVENTS, "")
         .expect("it is open");
@@ -47,7 +47,7 @@ fn a_clean_stop_answers_every_request_that_has_begun() {
     finish(&mut waiting, third_copy);
     let late_body = begin(&mut slow, "timeout_ms=60000", 11);
 
-    signal(nodes[0].0.pid(1), "-TERM");
+    cluster.signal(0, Signal::TERM);
     until("the port is closed", || TcpStream::connect(api).is_err());
     finish(&mut slow, late_body);
     let (status, headers, _) = slow.receive_whole().expect("an answer");
@@ -59,26 +59,21 @@ fn a_clean_stop_answers_every_request_that_has_begun() {
         "{problem}"
     );
     assert!(idle.line().is_err());
-    assert!(nodes[0].0.end().all(|status| status.success()));
+    assert!(cluster.wait(0).expect("it is ours").success());
 }
 
 #[test]
 fn readers_of_changes_outlast_an_outage() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (layout, folders) = layout_of(base.path(), 1);
-    let mut nodes = Vec::from_iter(folders.iter().map(|folder| start(folder, &[])));
-    let mut http = Http::to(nodes[0].1);
+    let mut cluster = Cluster::of(3).with_http().started();
+    let mut http = Http::of(&cluster, 0);
     open_accounts(&mut http);
     http.post("/v1/transfers", &json!([transfer(10, (1, 2), 5, 1)]));
     let mut readers = ["--all", "--ledger=1"].map(|flag| {
-        let mut command = quorate(&[
-            "changes",
-            flag,
-            "--follow",
-            "--timeout=3s",
-            "--addresses",
-            &addresses_of(&layout),
-        ]);
+        let line = format!(
+            "changes {flag} --follow --timeout=3s --addresses {}",
+            cluster.at()
+        );
+        let mut command = cluster.local().command(&line);
         command
             .env("QUORATE_LOG", "warn")
             .stdout(Stdio::piped())
@@ -96,7 +91,7 @@ fn readers_of_changes_outlast_an_outage() {
         |line: std::io::Result<String>| line.is_ok_and(|line| line.contains("single_phase"));
     assert!(readers.iter_mut().all(|(out, ..)| out.any(has_payment)));
 
-    nodes.truncate(1);
+    (1..3).for_each(|node| cluster.kill(node));
     let waits = |line: std::io::Result<String>| {
         line.is_ok_and(|line| line.contains("waiting for the cluster"))
     };
@@ -111,7 +106,7 @@ fn readers_of_changes_outlast_an_outage() {
         "{body}"
     );
 
-    let _again = start(&folders[1], &[]);
+    cluster.start(1, "");
     http.post(
         "/v1/transfers?timeout_ms=60000",
         &json!([transfer(11, (1, 2), 5, 1)]),

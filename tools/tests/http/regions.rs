@@ -1,75 +1,41 @@
 //! Tests the HTTP API of regions: its answers are true, and a request that waits holds up no other.
 
-use std::net::SocketAddr;
-use std::path::Path;
-
+use bench::testbed::{MapEntry, Regions, map_text};
 use serde_json::{Value, json};
 
 use super::client::{Http, JSON, column};
-use super::{flagged, start, transfer};
-use crate::ports::free_address;
-use crate::processes::{Nodes, output_of, quorate, until};
+use super::{flagged, transfer};
+use crate::cluster::Cluster;
+use crate::processes::{quorate, until};
 
-/// Starts two regions, without `--tigerbeetle`. One keeps the ledgers 1 and 10, the other 2 and 20.
-fn two_regions(base: &Path) -> [(Nodes, SocketAddr); 2] {
-    two_regions_with(base, &[]).map(|(node, api, _)| (node, api))
-}
-
-/// Formats the two regions with these further flags. Returns each node, its API and its address.
-fn two_regions_with(base: &Path, flags: &[&str]) -> [(Nodes, SocketAddr, SocketAddr); 2] {
-    let path = |name: &str| base.join(name).display().to_string();
-    let run = |arguments: &[&str]| assert!(output_of(&mut quorate(arguments)).status.success());
-    run(&[
-        "cert",
-        "new",
-        "--domain=bank.example",
-        "--regions=de,us",
-        "--out",
-        &path("tls"),
-    ]);
-    let regions = [("de", 1, "us = [1]"), ("us", 2, "de = [3]")];
-    let map = regions.map(|(name, number, claims)| {
-        format!(
-            "[[region]]\nname = '{name}'\ncluster = {number}\ngroups = 2\nledgers = ['{number}..{number}', '{number}0..{number}0']\n\
-             peering = ['{}']\naccounts_of = {{ {claims} }}\n",
-            free_address(1)
-        )
+/// Starts two regions without `--tigerbeetle`, which are formatted with these further flags. One
+/// keeps the ledgers 1 and 10, the other 2 and 20.
+fn two_regions(format_flags: &str) -> (Regions, [Cluster; 2]) {
+    let files = Regions::new(quorate(&[]), &["de", "us"], None).expect("certificates");
+    let mut entries = Vec::new();
+    let regions = [("de", 1_u32, "us", 1), ("us", 2, "de", 3)];
+    let mut clusters = regions.map(|(name, id, partner, claim)| {
+        let plan = Cluster::of(1).id(id.into()).groups(2).with_http();
+        let cluster = plan.format_flags(format_flags).formatted();
+        entries.push(MapEntry {
+            ledgers: vec![id..=id, 10 * id..=10 * id],
+            accounts_of: vec![(partner.to_owned(), vec![claim])],
+            ..MapEntry::of(name, &cluster)
+        });
+        cluster
     });
-    std::fs::write(path("map"), "patience = '1h'\n".to_owned() + &map.concat())
-        .expect("the folder is ours");
-    regions.map(|(name, number, _)| {
-        let address = free_address(1);
-        let (cluster, nodes) = (
-            format!("--cluster={number}"),
-            format!("--nodes=1={address}"),
-        );
-        let format = [
-            "format",
-            "--node=1",
-            "--segment=4MiB",
-            "--groups=2",
-            &cluster,
-            &nodes,
-        ];
-        run(&[&format[..], &["--data-dir", &path(name)], flags].concat());
-        let (node, api) = start(
-            &path(name),
-            &[
-                "--map",
-                &path("map"),
-                "--region-tls",
-                &path(&format!("tls/region-{name}")),
-            ],
-        );
-        (node, api, address)
-    })
+    let map = map_text("patience = '1h'", &entries);
+    files.write_map("map", &map).expect("the folder is ours");
+    for (cluster, entry) in clusters.iter_mut().zip(&entries) {
+        cluster.start(0, &files.flags(&entry.name, "map").join(" "));
+    }
+    (files, clusters)
 }
 
 #[test]
 fn a_node_without_a_gateway_of_the_user_pays_another_region() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let nodes = two_regions(base.path());
-    let [mut de, mut us] = [0, 1].map(|at| Http::to(nodes[at].1));
+    let (_files, clusters) = two_regions("");
+    let [mut de, mut us] = [0, 1].map(|at| Http::of(&clusters[at], 0));
     let accounts =
         json!([1, 2, 3, 4].map(|id| json!({ "id": id, "ledger": (id + 1) / 2, "code": 1 })));
     let (own, foreign) = ("created", "ledger_must_not_be_zero");
@@ -98,17 +64,16 @@ fn a_node_without_a_gateway_of_the_user_pays_another_region() {
 
 #[test]
 fn payments_that_depend_on_one_abroad_hold_up_no_others() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let [(_de, api), us] = two_regions(base.path());
+    let (_files, [de, us]) = two_regions("");
     drop(us);
-    let mut http = Http::to(api);
+    let mut http = Http::of(&de, 0);
     let mut accounts = [(1, 1), (2, 1), (5, 10), (6, 10)]
         .map(|(id, ledger)| json!({ "id": id, "ledger": ledger, "code": 1 }));
     accounts[1]["flags"] = json!(["debits_must_not_exceed_credits"]);
     http.post("/v1/accounts", &json!(accounts));
     http.post("/v1/transfers", &json!([transfer(9, (1, 2), 100, 1)]));
     let send = |events: serde_json::Value| {
-        let (mut http, line) = (Http::to(api), "POST /v1/transfers?timeout_ms=60000");
+        let (mut http, line) = (Http::of(&de, 0), "POST /v1/transfers?timeout_ms=60000");
         http.send(line, JSON, &events.to_string())
             .expect("it is open");
         http
@@ -160,9 +125,8 @@ fn create_accounts(http: &mut Http, accounts: &[(u64, u32)]) -> Vec<String> {
 
 #[test]
 fn a_repeated_payment_that_begins_abroad_answers_exists_first() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let nodes = two_regions(base.path());
-    let [mut de, mut us] = [0, 1].map(|at| Http::to(nodes[at].1));
+    let (_files, clusters) = two_regions("");
+    let [mut de, mut us] = [0, 1].map(|at| Http::of(&clusters[at], 0));
     create_accounts(&mut de, &[(1, 1), (2, 1)]);
     create_accounts(&mut us, &[(3, 2), (4, 2)]);
     let payment = json!([
@@ -178,13 +142,12 @@ fn a_repeated_payment_that_begins_abroad_answers_exists_first() {
 
 #[test]
 fn a_ledger_that_a_new_map_gives_to_another_region_gets_no_accounts_here() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let nodes = two_regions(base.path());
-    let (mut de, map) = (Http::to(nodes[0].1), base.path().join("map"));
+    let (files, clusters) = two_regions("");
+    let (mut de, map) = (Http::of(&clusters[0], 0), files.folder().join("map"));
     create_accounts(&mut de, &[(1, 1)]);
     let wider = std::fs::read_to_string(&map)
         .expect("it was written")
-        .replace("'20..20'", "'20..29'");
+        .replace("20..20", "20..29");
     std::fs::write(&map, wider).expect("the folder is ours");
     // The probe has an invalid code, so that it creates no account while the old map is still in force.
     let probe = json!([{ "id": 7, "ledger": 25, "code": 0 }]);
@@ -199,14 +162,13 @@ fn a_ledger_that_a_new_map_gives_to_another_region_gets_no_accounts_here() {
 
 #[test]
 fn faulty_requests_and_exchanges_that_wait_hold_up_no_others() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let [(_de, api), us] = two_regions(base.path());
+    let (_files, [de, us]) = two_regions("");
     drop(us);
-    let mut http = Http::to(api);
+    let mut http = Http::of(&de, 0);
     create_accounts(&mut http, &[(1, 1), (2, 1), (5, 10), (6, 10)]);
     let waits = |events: &Value| {
         let line = "POST /v1/transfers?timeout_ms=1000";
-        Http::to(api).ask(line, JSON, &events.to_string()).0 == 504
+        Http::of(&de, 0).ask(line, JSON, &events.to_string()).0 == 504
     };
     assert!(waits(&json!([
         flagged(transfer(10, (2, 1), 1, 1), "linked"),
@@ -239,18 +201,11 @@ fn faulty_requests_and_exchanges_that_wait_hold_up_no_others() {
 
 #[test]
 fn a_full_table_refuses_one_chain_and_the_answer_shows_the_others_as_booked() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let nodes = two_regions_with(base.path(), &["--transfers-max=50"]);
-    let [mut de, mut us] = [0, 1].map(|at| Http::to(nodes[at].1));
+    let (_files, clusters) = two_regions("--transfers-max=50");
+    let [mut de, mut us] = [0, 1].map(|at| Http::of(&clusters[at], 0));
     create_accounts(&mut de, &[(1, 1), (2, 1)]);
     create_accounts(&mut us, &[(3, 2), (4, 2)]);
-    let limits = [
-        "limits",
-        "--transfers-max=100000",
-        "--cluster=1",
-        &format!("--addresses={}", nodes[0].2),
-    ];
-    assert!(output_of(&mut quorate(&limits)).status.success());
+    clusters[0].remote().text("limits --transfers-max=100000");
     let hold = |id| flagged(transfer(id, (2, 1), 1, 1), "pending");
     de.write("/v1/transfers", &Value::from_iter((100..150).map(hold)));
     assert_eq!(

@@ -11,8 +11,9 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use serde_json::json;
 
 use super::client::{Http, JSON, dial};
-use super::{alone, open_accounts, transfer};
-use crate::processes::{CLUSTER, quorate, until};
+use super::{open_accounts, transfer};
+use crate::cluster::Cluster;
+use crate::processes::{CLUSTER, until};
 
 /// Connects with the certificate of a holder, or with none.
 pub(crate) fn connect(
@@ -56,16 +57,11 @@ pub(crate) fn connect_to(
     Http(BufReader::new(StreamOwned::new(connection, dial(api))))
 }
 
-fn cert(folder: &Path, line: &str) {
-    let mut command = quorate(&["cert"]);
-    let status = command.args(line.split(' ')).current_dir(folder).status();
-    assert!(status.expect("the binary runs").success(), "{line}");
-}
-
 #[test]
 fn each_certificate_has_its_roles_rights_until_it_is_revoked() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let cert = |line: &str| cert(base.path(), line);
+    let mut cluster = Cluster::of(1).groups(2).with_http().formatted();
+    let shell = cluster.local();
+    let cert = |line: &str| _ = shell.text(&format!("cert {line}"));
     for out in ["tls", "other"] {
         cert(&format!(
             "new --domain bank.example --cluster {CLUSTER} --nodes 1 --out {out}"
@@ -73,11 +69,8 @@ fn each_certificate_has_its_roles_rights_until_it_is_revoked() {
         cert(&format!("add client shop --out {out}"));
     }
     cert("add auditor books --out tls");
-    let tls = base.path().join("tls");
-    let (_node, _, api) = alone(
-        base.path(),
-        &["--tls", &tls.join("node-1").display().to_string()],
-    );
+    let (tls, api) = (cluster.path("tls"), cluster.ports[0].http);
+    cluster.start(0, "--tls tls/node-1");
     // More silent connections than may wait for their handshake.
     let _silent = Vec::from_iter((0..270).map(|_| dial(api)));
     let mut shop = connect(api, &tls, Some("client-shop"));

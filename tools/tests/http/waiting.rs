@@ -5,10 +5,8 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::client::{Http, JSON};
-use super::{flagged, open_accounts, start, transfer};
-use crate::operator::format;
-use crate::ports::free_address;
-use crate::processes::layout_of;
+use super::{flagged, open_accounts, transfer};
+use crate::cluster::Cluster;
 
 fn account(id: u64, ledger: u32) -> Value {
     json!([{ "id": id, "ledger": ledger, "code": 1 }])
@@ -16,10 +14,10 @@ fn account(id: u64, ledger: u32) -> Value {
 
 #[test]
 fn a_duplicate_account_waits_until_the_founding_nodes_have_met_and_is_refused() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (_, folders) = layout_of(base.path(), 2);
-    let [(_one, api), _two] = [0, 1].map(|at| start(&folders[at], &[]));
-    let (mut http, duplicate) = (Http::to(api), account(505, 2));
+    let mut cluster = Cluster::of(3).groups(2).with_http().formatted();
+    cluster.start(0, "");
+    cluster.start(1, "");
+    let (mut http, duplicate) = (Http::of(&cluster, 0), account(505, 2));
     assert_eq!(http.write("/v1/accounts", &account(505, 1)), ["created"]);
     let (status, answer) = http.ask(
         "POST /v1/accounts?timeout_ms=1000",
@@ -27,7 +25,7 @@ fn a_duplicate_account_waits_until_the_founding_nodes_have_met_and_is_refused() 
         &duplicate.to_string(),
     );
     assert_eq!(status, 504, "{answer}");
-    let _three = start(&folders[2], &[]);
+    cluster.start(2, "");
     assert_eq!(
         http.write("/v1/accounts", &duplicate),
         ["exists_with_different_ledger"]
@@ -36,11 +34,9 @@ fn a_duplicate_account_waits_until_the_founding_nodes_have_met_and_is_refused() 
 
 #[test]
 fn writes_that_wait_at_a_full_table_leave_memory_for_other_groups() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (folder, nodes) = (base.path().join("node"), format!("1={}", free_address(1)));
-    format(&folder, "1", &nodes, &["--groups=2", "--transfers-max=50"]);
-    let (_node, api) = start(&folder.display().to_string(), &[]);
-    let mut http = Http::to(api);
+    let plan = Cluster::of(1).groups(2).format_flags("--transfers-max=50");
+    let cluster = plan.with_http().started();
+    let mut http = Http::of(&cluster, 0);
     open_accounts(&mut http);
     let payments = |ids: std::ops::Range<u64>, ends, ledger| {
         Vec::from_iter(ids.map(|id| transfer(id, ends, 1, ledger)))
@@ -53,7 +49,7 @@ fn writes_that_wait_at_a_full_table_leave_memory_for_other_groups() {
         let mut events = payments(first..first + 8_000, (1, 2), 1);
         events[0] = flagged(events[0].take(), "linked");
         events[1] = transfer(first + 1, (3, 4), 1, 2);
-        let (mut loader, body) = (Http::to(api), Value::from(events).to_string());
+        let (mut loader, body) = (Http::of(&cluster, 0), Value::from(events).to_string());
         let sent = loader.send("POST /v1/transfers?timeout_ms=1000", JSON, &body);
         sent.map(|()| loader).expect("it is sent")
     };

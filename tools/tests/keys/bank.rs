@@ -7,6 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use bench::testbed::Process;
 use engine::clock::SystemClock;
 use engine::{Client, GroupId, Layout, NodeAddress};
 use ledger::account::Account;
@@ -16,8 +17,10 @@ use zerocopy::IntoBytes;
 
 use crate::ports::free_address;
 use crate::processes::{
-    CLUSTER, Ends, client, create_transfers, large_transfers, output_of, quorate, status, until,
+    CLUSTER, client, count_found, create_transfers, files_below, large_transfers, outcome, quorate,
+    status, until,
 };
+use crate::shell::{Shell, words};
 
 /// A recognizable value in the user data of accounts and transfers, by which tests find plaintext
 /// in files.
@@ -33,7 +36,7 @@ pub(super) struct Bank {
 
 /// A running node and the path of its log's lock file. Dropping it kills the node and waits for the
 /// lock.
-pub(super) struct Running(Option<Ends>, PathBuf);
+pub(super) struct Running(Option<Process>, PathBuf);
 
 impl Drop for Running {
     fn drop(&mut self) {
@@ -41,18 +44,6 @@ impl Drop for Running {
         // A killed process's io_uring outlives it briefly, and keeps its writes and the lock.
         let _ = File::open(&self.1).and_then(|lock| lock.lock().and_then(|()| lock.unlock()));
     }
-}
-
-fn paths(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    let below = |path: PathBuf| {
-        if path.is_dir() {
-            paths(&path)
-        } else {
-            vec![path]
-        }
-    };
-    entries.map(|entry| entry.path()).flat_map(below).collect()
 }
 
 /// Reads all files below a folder, except those named `LOCK`.
@@ -63,7 +54,7 @@ pub(super) fn files(folder: &Path) -> BTreeMap<String, Vec<u8>> {
             fs::read(path).expect("it is ours"),
         )
     };
-    paths(folder)
+    files_below(folder)
         .into_iter()
         .filter(|path| !path.ends_with("LOCK"))
         .map(read)
@@ -146,15 +137,12 @@ impl Bank {
     }
 
     pub(super) fn command(&self, line: &str) -> Command {
-        let mut command = quorate(&line.split_whitespace().collect::<Vec<_>>());
-        command.current_dir(self.path()).args(["--log", "trace"]);
-        command
+        Shell::new(self.path()).with("--log trace").command(line)
     }
 
     fn said(&self, line: &str, succeeds: bool) -> String {
-        let output = output_of(&mut self.command(line));
-        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        assert_eq!(output.status.success(), succeeds, "{line}: {said}");
+        let (code, said) = outcome(&mut self.command(line));
+        assert_eq!(code == Some(0), succeeds, "{line}: {said}");
         said
     }
 
@@ -166,9 +154,9 @@ impl Bank {
     /// Runs a command that must fail and print all of `parts`, and returns its output.
     pub(super) fn fails(&self, line: &str, parts: &[&str]) -> String {
         let said = self.said(line, false);
-        let words = said.split_whitespace().collect::<Vec<_>>().join(" ");
+        let text = said.split_whitespace().collect::<Vec<_>>().join(" ");
         assert!(
-            parts.iter().all(|part| words.contains(part)),
+            parts.iter().all(|part| text.contains(part)),
             "{line}: {parts:?}: {said}"
         );
         said
@@ -186,24 +174,18 @@ impl Bank {
     }
 
     pub(super) fn start_with(&self, keys: Option<&str>, flags: &str) -> Running {
-        let (keys, address) = (
-            keys.map(|keys| format!("--keys={keys}")),
-            self.layout.nodes[0].address,
-        );
-        let mut command = self.command(&format!(
-            "start --data-dir n --nodes 1={address} --reserve-transfers 0 {flags}"
-        ));
-        let log = File::options()
-            .append(true)
-            .create(true)
-            .open(self.path().join("log"));
-        let process = Ends(
-            command
-                .args(keys)
-                .stderr(log.expect("a log"))
-                .spawn()
-                .expect("the binary runs"),
-        );
+        let keys = keys
+            .map(|keys| format!("--keys={keys}"))
+            .unwrap_or_default();
+        let flags = format!("--nodes 1={} {flags} {keys}", self.address());
+        self.start_as(quorate(&["--log", "trace"]), &flags)
+    }
+
+    fn start_as(&self, mut command: Command, flags: &str) -> Running {
+        command.current_dir(self.path());
+        let flags = words(self.path(), &format!("--reserve-transfers 0 {flags}"));
+        let process = Process::start_node(command, Path::new("n"), &flags, self.path().join("log"));
+        let process = process.expect("the binary runs");
         Running(Some(process), self.path().join("n/core-000/lock"))
     }
 
@@ -216,11 +198,7 @@ impl Bank {
     }
 
     pub(super) fn start_older(&self, older: &str) -> Running {
-        let mut command = Command::new(older);
-        command.args(["start", "--data-dir=n", "--reserve-transfers=0"]);
-        let process = command.current_dir(self.path()).spawn();
-        let process = Ends(process.expect("the older program runs"));
-        Running(Some(process), self.path().join("n/core-000/lock"))
+        self.start_as(Command::new(older), "")
     }
 
     pub(super) fn address(&self) -> std::net::SocketAddr {
@@ -239,7 +217,7 @@ impl Bank {
     pub(super) fn has(&self, part: &str) -> bool {
         let is_it =
             |path: &PathBuf| path.extension().is_none() && path.to_string_lossy().contains(part);
-        paths(self.path()).iter().any(is_it)
+        files_below(self.path()).iter().any(is_it)
     }
 
     pub(super) fn open_accounts(&self) {
@@ -284,14 +262,8 @@ impl Bank {
 
     /// Checks that transfers of all ages can be looked up.
     pub(super) fn look_up(&self) {
-        let (mut client, ids): (_, Vec<u128>) =
-            (self.client(), (1..=self.transfers).step_by(997).collect());
-        let found = client.request(
-            GroupId(0),
-            operation::LOOKUP_TRANSFERS,
-            ids.as_bytes().to_vec(),
-        );
-        assert_eq!(found.expect("a read").len(), ids.len() * 128);
+        let ids = (1..=self.transfers).step_by(997);
+        assert_eq!(count_found(&mut self.client(), ids.clone()), ids.count());
     }
 
     /// Checks the transfers like `look_up`, and that the history has no gap.

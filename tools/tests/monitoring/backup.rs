@@ -1,14 +1,12 @@
 //! Tests that status, console and metrics show the age of the backup.
 
 use super::*;
-use crate::processes::{addresses_of, client, create_accounts, until};
+use crate::processes::{create_accounts, until};
 
 const SETTINGS: &str = "cold_every = '200ms'\ncold = 'file://";
 
-fn status(layout: &Layout, output: &str) -> String {
-    let (cluster, addresses) = (CLUSTER.to_string(), addresses_of(layout));
-    let arguments = ["status", "--cluster", &cluster, "--addresses", &addresses];
-    run(quorate(&arguments).args(["--output", output])).1
+fn status(cluster: &Cluster, output: &str) -> String {
+    cluster.remote().run(&format!("status --output {output}")).1
 }
 
 /// Waits until the newest moment is after the present and the backup is young, by `read`.
@@ -25,18 +23,18 @@ fn catches_up(mut read: impl FnMut() -> Value) {
 
 #[test]
 fn the_age_is_small_until_the_store_fails_and_then_a_trouble() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (layout, store) = (cluster(base.path(), 1, 1, 2), base.path().join("store"));
-    let node = Node::start(base.path(), 1, &format!("{SETTINGS}{}'", store.display()));
-    let (mut client, mut batches) = (client(&layout, 1), 0..);
+    let cluster = Cluster::of(1).groups(2).formatted();
+    let store = cluster.path("store");
+    let node = Node::start(&cluster, 1, &format!("{SETTINGS}{}'", store.display()));
+    let (mut client, mut batches) = (cluster.client(1), 0..);
     create_accounts(&mut client);
     let mut backup = || {
         pay(&mut client, batches.next().expect("endless"));
-        let status: Value = serde_json::from_str(&status(&layout, "json")).unwrap_or_default();
+        let status: Value = serde_json::from_str(&status(&cluster, "json")).unwrap_or_default();
         status["backup"].clone()
     };
     catches_up(&mut backup);
-    assert!(status(&layout, "text").contains("s behind, newest moment 20"));
+    assert!(status(&cluster, "text").contains("s behind, newest moment 20"));
     node.shows("/", &["Backup", "s behind, newest moment 20"]);
     node.shows(
         "/metrics",
@@ -46,14 +44,14 @@ fn the_age_is_small_until_the_store_fails_and_then_a_trouble() {
         ],
     );
 
-    let aside = base.path().join("aside");
+    let aside = cluster.path("aside");
     fs::rename(&store, &aside).expect("the store is there");
     while fs::write(&store, "not a folder").is_err() {
         // An upload has created the folder again.
         let _ = fs::remove_dir_all(&store);
     }
     backup();
-    let text = until_has(&["the backup lacks the last"], || status(&layout, "text"));
+    let text = until_has(&["the backup lacks the last"], || status(&cluster, "text"));
     assert!(text.contains("store"), "{text}");
     assert!(backup()["age_ns"].as_u64() >= Some(10_000_000_000));
     node.shows("/", &["The backup is old", "the backup lacks the last"]);
@@ -67,16 +65,16 @@ fn the_age_is_small_until_the_store_fails_and_then_a_trouble() {
 
 #[test]
 fn every_node_knows_the_age_also_after_the_leader_has_changed() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let layout = cluster(base.path(), 3, 1, 3);
-    let settings = format!("{SETTINGS}{}'", base.path().join("store").display());
-    let mut nodes = Vec::from_iter(
-        layout
-            .nodes
-            .iter()
-            .map(|node| (node.address, Node::start(base.path(), node.id, &settings))),
-    );
-    let (mut client, mut batches) = (client(&layout, 1), 0..);
+    let cluster = Cluster::of(3).groups(3).formatted();
+    let settings = format!("{SETTINGS}{}'", cluster.path("store").display());
+    let start = |node| {
+        (
+            cluster.address(node),
+            Node::start(&cluster, node + 1, &settings),
+        )
+    };
+    let mut nodes = Vec::from_iter((0..3).map(start));
+    let (mut client, mut batches) = (cluster.client(1), 0..);
     create_accounts(&mut client);
     let backup =
         |address| processes::try_status(address).unwrap_or_default()["beside"]["backup"].clone();

@@ -3,7 +3,10 @@
 
 use std::net::TcpListener;
 
+use bench::testbed::{MapEntry, map_text};
+
 use super::*;
+use crate::processes::outcome;
 
 /// Each setting with a valid value, and with a second one for a reload. An empty value means the
 /// default, and `@` a free address. Paths are relative to the folder of the settings file.
@@ -63,18 +66,24 @@ const FORMATS: [&str; 3] = ["json", "journal", "text"];
 /// Creates a data folder and the files that the settings name, in the folder `etc` below `base`.
 fn prepare(base: &Path) -> PathBuf {
     let etc = base.join("etc");
-    cluster(&etc, 1, 1, 1);
+    crate::operator::format(&etc.join("node-1"), "1", &format!("1={}", free_address(1)));
     for line in [
         "cert new --domain bank.example --cluster 5 --nodes 2 --out tls",
         "cert new --domain bank.example --regions de,us --out bank",
         "keys new node.keys",
         "keys new cold.keys",
     ] {
-        let (code, said) = run(command(&etc).args(line.split(' ')));
+        let (code, said) = outcome(command(&etc).args(line.split(' ')));
         assert_eq!(code, Some(0), "{said}");
     }
-    let region = "[[region]]\nname = 'de'\ncluster = 5\nledgers = [1]\n";
-    let map = format!("{region}peering = ['{}']", free_address(1));
+    let mut region = MapEntry {
+        name: "de".to_owned(),
+        cluster: CLUSTER,
+        peering: vec![free_address(1)],
+        ..MapEntry::default()
+    };
+    region.ledgers.push(1..=1);
+    let map = map_text("", &[region]);
     fs::write(etc.join("bank.toml"), map).expect("a file");
     fs::write(etc.join("token"), "sixteen-letters-or-more").expect("a file");
     etc
@@ -177,8 +186,8 @@ fn every_setting_can_be_a_key_in_a_table_and_a_variable_overrides_it() {
         settings.iter().map(dotted).collect::<String>(),
     )
     .expect("a file");
-    let from_file = run(command(base).args(show)).1;
-    let from_variables = run(command(base).args(show).envs(variables.clone())).1;
+    let from_file = outcome(command(base).args(show)).1;
+    let from_variables = outcome(command(base).args(show).envs(variables.clone())).1;
     let origin = |shown: &str, key: &str| {
         let line = shown
             .lines()
@@ -244,7 +253,7 @@ fn a_reload_changes_the_settings_that_the_manual_names_and_every_line_has_the_ch
     let base = tempfile::tempdir().expect("a temporary folder");
     let (base, etc) = (base.path(), prepare(base.path()));
     write(&etc, &values(1, base));
-    let check = || run(command(base).args(["config", "check", "--config", "etc/node.toml"]));
+    let check = || outcome(command(base).args(["config", "check", "--config", "etc/node.toml"]));
     let (code, said) = check();
     assert_eq!(code, Some(0), "{said}");
     assert!(!base.join("cold").exists() && !etc.join("node-1/tls").exists());
@@ -311,7 +320,7 @@ fn a_refused_start_is_logged_in_the_chosen_format() {
                 _ => _ = start.args(["--log-format", format]),
             }
             fs::write(base.path().join("node.toml"), file + mistake).expect("a file");
-            let said = run(start.args(["--admin", "none"])).1;
+            let said = outcome(start.args(["--admin", "none"])).1;
             let is_formatted = said.lines().all(|line| has_format(line, format));
             assert!(said.contains("error[E") && is_formatted, "{format}: {said}");
         }
@@ -326,10 +335,12 @@ fn a_check_refuses_what_a_start_refuses_and_a_file_without_settings() {
     let (taken, free) = (taken.local_addr().expect("an address"), free_address(1));
     let map = "map = 'bank.toml'\nregion_tls = 'bank/region";
     let refusal = |verb: &[&str]| {
-        let (code, said) = run(command(&etc)
-            .args(verb)
-            .args(["--config", "node.toml"])
-            .env("QUORATE_DATA_DIR", "node-1"));
+        let (code, said) = outcome(
+            command(&etc)
+                .args(verb)
+                .args(["--config", "node.toml"])
+                .env("QUORATE_DATA_DIR", "node-1"),
+        );
         let title = said.lines().find(|line| line.starts_with("error[E"));
         (code, title.unwrap_or_else(|| panic!("{said}")).to_owned())
     };

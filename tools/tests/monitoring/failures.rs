@@ -5,35 +5,15 @@ use std::io::{self, BufRead, BufReader};
 use std::os::unix::net::UnixDatagram;
 
 use super::*;
-use crate::processes::{addresses_of, client, create_accounts, signal};
-
-fn status(layout: &Layout, more: &[&str]) -> Command {
-    quorate(
-        &[
-            &[
-                "status",
-                "--cluster",
-                &CLUSTER.to_string(),
-                "--addresses",
-                &addresses_of(layout),
-            ],
-            more,
-        ]
-        .concat(),
-    )
-}
+use crate::processes::{create_accounts, signal};
 
 #[test]
 fn killed_nodes_are_named_and_the_last_one_is_live_but_not_ready() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let layout = cluster(base.path(), 3, 1, 2);
-    let first = Node::start(base.path(), 1, "");
+    let cluster = Cluster::of(3).groups(2).formatted();
+    let first = Node::start(&cluster, 1, "");
     first.shows("/ready", &["503", "only 1 of 3"]);
-    let [second, third] = [2, 3].map(|id| Node::start(base.path(), id, "location = '<Oslo>'"));
-    let (code, said) = run(&mut status(
-        &layout,
-        &["--watch", "200ms", "--until", "healthy"],
-    ));
+    let [second, third] = [2, 3].map(|id| Node::start(&cluster, id, "location = '<Oslo>'"));
+    let (code, said) = cluster.remote().run("status --watch 200ms --until healthy");
     assert!(
         code == Some(0) && said.contains("<Oslo>: 0 transfers/s") && said.contains("s to node 3"),
         "{said}"
@@ -44,7 +24,7 @@ fn killed_nodes_are_named_and_the_last_one_is_live_but_not_ready() {
     );
 
     drop(third);
-    let named = format!("node 3 ({})", layout.nodes[2].address);
+    let named = format!("node 3 ({})", cluster.address(2));
     first.shows(
         "/",
         &[
@@ -68,7 +48,7 @@ fn killed_nodes_are_named_and_the_last_one_is_live_but_not_ready() {
         ],
     );
     assert_eq!(first.metric("quorate_failures_tolerated"), -1.0);
-    let (code, said) = run(&mut status(&layout, &[]));
+    let (code, said) = cluster.remote().run("status");
     assert!(
         code == Some(3) && said.starts_with("unavailable: "),
         "{said}"
@@ -80,7 +60,9 @@ fn killed_nodes_are_named_and_the_last_one_is_live_but_not_ready() {
 
     // `status --watch` keeps running when no node is left, and exits when its output is closed.
     drop(first);
-    let mut watch = status(&layout, &["--watch=10ms", "--output=json"])
+    let mut watch = cluster
+        .remote()
+        .command("status --watch=10ms --output=json")
         .stdout(Stdio::piped())
         .spawn()
         .expect("it runs");
@@ -96,19 +78,13 @@ fn killed_nodes_are_named_and_the_last_one_is_live_but_not_ready() {
 
 #[test]
 fn nodes_with_certificates_learn_of_each_other() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    cluster(base.path(), 2, 1, 1);
-    let mut new = quorate(&[
-        "cert",
-        "new",
-        "--domain=bank.example",
-        "--nodes=2",
-        &format!("--cluster={CLUSTER}"),
-    ]);
-    assert_eq!(run(new.current_dir(base.path())).0, Some(0));
+    let cluster = Cluster::of(2).formatted();
+    cluster.local().text(&format!(
+        "cert new --domain=bank.example --nodes=2 --cluster={CLUSTER}"
+    ));
     let nodes = [1, 2].map(|id| {
         Node::start(
-            base.path(),
+            &cluster,
             id,
             &format!("tls = 'tls/node-{id}'\nlocation = 'Hall {id}'"),
         )
@@ -130,21 +106,20 @@ fn a_full_disk_shows_on_the_other_nodes_too_and_goes_when_there_is_space() {
     {
         return crate::skipping::skip("namespaces", "a small disk cannot be mounted");
     }
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let layout = cluster(base.path(), 3, 1, 1);
+    let cluster = Cluster::of(3).formatted();
     // The first format counts as interrupted, and the second one fits only into the space of its logs.
     let script = format!(
         "format() {{ \"$0\" format --data-dir node-3 --cluster {CLUSTER} --node 3 --nodes {} --segment 4MiB --preallocate $1 >/dev/null; }}
          mount -t tmpfs -o size=96m tmpfs node-3 && format 80MiB && mv node-3/quorate.toml node-3/quorate.toml.formatting &&
          format 32MiB && exec \"$0\" \"$@\"",
-        members(&layout)
+        Vec::from_iter((0..3).map(|node| format!("{}={}", node + 1, cluster.address(node)))).join(",")
     );
     let mut command = unshare();
     command
         .args(["sh", "-c", &script, env!("CARGO_BIN_EXE_quorate")])
-        .current_dir(base.path());
-    let small = Node::start_as(command, base.path(), 3, "snapshot_after = '256KiB'", None);
-    let others = [1, 2].map(|id| Node::start(base.path(), id, ""));
+        .current_dir(cluster.folder());
+    let small = Node::start_as(command, &cluster, 3, "snapshot_after = '256KiB'", None);
+    let others = [1, 2].map(|id| Node::start(&cluster, id, ""));
     small.shows("/ready", &["200 OK"]);
     let ballast = format!(
         "/proc/{}/root{}/ballast",
@@ -159,7 +134,7 @@ fn a_full_disk_shows_on_the_other_nodes_too_and_goes_when_there_is_space() {
         filled.map_err(|error| error.kind()),
         Err(io::ErrorKind::StorageFull)
     );
-    let mut payer = client(&layout, 1);
+    let mut payer = cluster.client(1);
     create_accounts(&mut payer);
     (0..20).for_each(|nth| pay(&mut payer, nth));
 
@@ -169,7 +144,7 @@ fn a_full_disk_shows_on_the_other_nodes_too_and_goes_when_there_is_space() {
         "node 3: a snapshot or chapter could not be written",
     ];
     assert!(others[0].shows("/", &told).contains("<h1>Degraded"));
-    assert!(until_has(&told, || run(&mut status(&layout, &[])).1).starts_with("degraded"));
+    assert!(until_has(&told, || cluster.remote().run("status").1).starts_with("degraded"));
     until_has(&told, || small.log());
     small.shows("/live", &["200 OK"]);
     small.shows("/ready", &["200 OK"]);
@@ -196,9 +171,8 @@ impl Drop for Stopped {
 
 #[test]
 fn a_core_that_stands_still_is_named_and_starves_the_watchdog_of_systemd() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let layout = cluster(base.path(), 1, 2, 2);
-    let systemd = UnixDatagram::bind(base.path().join("notify")).expect("a socket");
+    let cluster = Cluster::of(1).cores(2).groups(2).formatted();
+    let systemd = UnixDatagram::bind(cluster.path("notify")).expect("a socket");
     systemd.set_read_timeout(Some(PATIENCE)).expect("a time");
     let hears = |parts: &[&str]| {
         until_has(parts, || {
@@ -208,8 +182,8 @@ fn a_core_that_stands_still_is_named_and_starves_the_watchdog_of_systemd() {
         })
     };
     let mut command = quorate(&[]);
-    command.env("NOTIFY_SOCKET", base.path().join("notify"));
-    let node = Node::start_as(command, base.path(), 1, "", None);
+    command.env("NOTIFY_SOCKET", cluster.path("notify"));
+    let node = Node::start_as(command, &cluster, 1, "", None);
     hears(&["READY=1"]);
     hears(&["STATUS=Healthy", "WATCHDOG=1"]);
     let mut threads = fs::read_dir(format!("/proc/{}/task", node.child.0.id()))
@@ -229,7 +203,7 @@ fn a_core_that_stands_still_is_named_and_starves_the_watchdog_of_systemd() {
         return crate::skipping::skip("ptrace", "a thread of a child cannot be stopped");
     }
     let told = ["node 1: core 1 does not answer", "do: restart that node"];
-    until_has(&told, || run(&mut status(&layout, &[])).1);
+    until_has(&told, || cluster.remote().run("status").1);
     assert!(!hears(&["core 1 has done nothing"]).contains("WATCHDOG"));
     node.shows(
         "/",
@@ -248,9 +222,8 @@ fn a_core_that_stands_still_is_named_and_starves_the_watchdog_of_systemd() {
 
 #[test]
 fn ten_thousand_groups_make_few_series_and_a_lost_peer_few_lines() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    cluster(base.path(), 3, 1, 10_000);
-    let [first, _second, third] = [1, 2, 3].map(|id| Node::start(base.path(), id, ""));
+    let cluster = Cluster::of(3).groups(10_000).formatted();
+    let [first, _second, third] = [1, 2, 3].map(|id| Node::start(&cluster, id, ""));
     first.shows("/ready", &["200 OK"]);
     let metrics = first.shows("/metrics", &["200 OK"]);
     let series = metrics

@@ -9,13 +9,12 @@ use net::client::ClientConnection;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::*;
-use crate::processes::{client, create_accounts, until};
+use crate::processes::{create_accounts, limited, outcome, until};
 
 #[test]
 fn the_port_only_reads_and_has_bounds() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let layout = cluster(base.path(), 1, 1, 1);
-    let node = Node::start(base.path(), 1, "#more");
+    let cluster = Cluster::of(1).formatted();
+    let node = Node::start(&cluster, 1, "#more");
     node.shows("/ready", &["200 OK", "default-src 'none'", "nosniff"]);
     let ask = |line: &str, field: &str| node.send(&format!("{line} HTTP/1.1\r\n{field}\r\n\r\n"));
     for (line, field, status) in [
@@ -41,14 +40,14 @@ fn the_port_only_reads_and_has_bounds() {
         !is_closed(&slow[590]),
         "the probe has waited for no timeout"
     );
-    let mut payer = client(&layout, 1);
+    let mut payer = cluster.client(1);
     create_accounts(&mut payer);
     pay(&mut payer, 0);
     until_has(&["true"], || slow.iter().all(is_closed).to_string());
     node.shows("/metrics", &["\nquorate_transfers_total 1000\n"]);
 
     const TOKEN: &str = "sixteen-letters-or-more";
-    fs::write(base.path().join("token"), format!("\u{feff}{TOKEN}\r\n")).expect("a file");
+    fs::write(cluster.path("token"), format!("\u{feff}{TOKEN}\r\n")).expect("a file");
     node.reload("#more", "admin_token_file = 'token'");
     node.shows("/metrics", &["401", "WWW-Authenticate"]);
     node.shows("/ready", &["200 OK"]);
@@ -60,19 +59,12 @@ fn the_port_only_reads_and_has_bounds() {
 
 #[test]
 fn a_node_without_descriptors_still_answers_and_reports_them() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let layout = cluster(base.path(), 1, 1, 1);
-    let mut limited = Command::new("sh");
-    limited.args([
-        "-c",
-        "ulimit -n 100 && exec \"$0\" \"$@\"",
-        env!("CARGO_BIN_EXE_quorate"),
-    ]);
-    let node = Node::start_as(limited, base.path(), 1, "", None);
+    let cluster = Cluster::of(1).formatted();
+    let node = Node::start_as(limited("ulimit -n 100"), &cluster, 1, "", None);
     node.shows("/ready", &["200 OK"]);
     let trouble = |severity| format!("quorate_troubles{{what=\"descriptors_fill\"}} {severity}\n");
     node.shows("/metrics", &[&trouble(0)]);
-    let address = layout.nodes[0].address;
+    let address = cluster.address(0);
     let connect = || ClientConnection::connect(address, CLUSTER, Duration::from_secs(1)).ok();
     let mut clients = Vec::new();
     until_has(&[&trouble(2), "\nprocess_max_fds 100\n"], || {
@@ -86,11 +78,10 @@ fn a_node_without_descriptors_still_answers_and_reports_them() {
 
 #[test]
 fn a_port_that_was_asked_for_must_be_free_and_the_error_is_an_event() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    cluster(base.path(), 1, 1, 1);
+    let cluster = Cluster::of(1).formatted();
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let mut command = quorate(&["start", "--data-dir", "node-1", "--log-format", "json"]);
-    let (code, said) = run(command.current_dir(base.path()).env(
+    let (code, said) = outcome(command.current_dir(cluster.folder()).env(
         "QUORATE_ADMIN",
         taken.local_addr().expect("bound").to_string(),
     ));
@@ -107,11 +98,10 @@ fn a_port_that_was_asked_for_must_be_free_and_the_error_is_an_event() {
 
 #[test]
 fn standard_error_that_nobody_reads_stops_nothing_and_losses_are_counted() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let layout = cluster(base.path(), 1, 1, 1);
+    let cluster = Cluster::of(1).formatted();
     let (reader, writer) = std::io::pipe().expect("a pipe");
     rustix::pipe::fcntl_setpipe_size(&writer, 4096).expect("a page");
-    let node = Node::start_as(quorate(&[]), base.path(), 1, "#more", Some(writer.into()));
+    let node = Node::start_as(quorate(&[]), &cluster, 1, "#more", Some(writer.into()));
     node.shows("/ready", &["200 OK"]);
     // Each reload makes two lines.
     node.reload("#more", "awake_us = 1");
@@ -122,7 +112,7 @@ fn standard_error_that_nobody_reads_stops_nothing_and_losses_are_counted() {
         }
         node.metric("quorate_lines_dropped_total") > 0.0
     });
-    let mut payer = client(&layout, 1);
+    let mut payer = cluster.client(1);
     create_accounts(&mut payer);
     pay(&mut payer, 0);
     assert!(
@@ -134,9 +124,8 @@ fn standard_error_that_nobody_reads_stops_nothing_and_losses_are_counted() {
 
 #[test]
 fn the_journal_gets_priorities() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    cluster(base.path(), 1, 1, 1);
-    let journal = File::create(base.path().join("node-1.log"))
+    let cluster = Cluster::of(1).formatted();
+    let journal = File::create(cluster.path("node-1.log"))
         .and_then(|file| file.metadata())
         .expect("a file");
     let mut command = quorate(&[]);
@@ -144,7 +133,7 @@ fn the_journal_gets_priorities() {
         "JOURNAL_STREAM",
         format!("{}:{}", journal.dev(), journal.ino()),
     );
-    let node = Node::start_as(command, base.path(), 1, "", None);
+    let node = Node::start_as(command, &cluster, 1, "", None);
     node.logs("node.starting");
     node.reload("log_format = 'json'", "awake_us = 1");
     until_has(

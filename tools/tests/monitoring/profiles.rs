@@ -3,23 +3,24 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::*;
-use crate::processes::{client, create_accounts};
+use crate::processes::{create_accounts, outcome};
 
 #[test]
 fn a_node_profiles_itself_while_it_pays_and_explains_its_slowest_requests() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let layout = cluster(base.path(), 1, 1, 1);
-    let node = Node::start(base.path(), 1, "#more");
+    let cluster = Cluster::of(1).formatted();
+    let node = Node::start(&cluster, 1, "#more");
     node.shows("/ready", &["200 OK"]);
     let profile = |flags: &str| {
         let mut command = quorate(&["profile", "--config", "node-1.toml"]);
-        run(command
-            .args(flags.split(' '))
-            .env_remove("QUORATE_ADMIN")
-            .current_dir(base.path()))
+        outcome(
+            command
+                .args(flags.split(' '))
+                .env_remove("QUORATE_ADMIN")
+                .current_dir(cluster.folder()),
+        )
     };
-    let read = |name| fs::read_to_string(base.path().join(name)).expect("it was written");
-    let (mut payer, is_done) = (client(&layout, 1), AtomicBool::new(false));
+    let read = |name| fs::read_to_string(cluster.path(name)).expect("it was written");
+    let (mut payer, is_done) = (cluster.client(1), AtomicBool::new(false));
     create_accounts(&mut payer);
     let results = std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -57,7 +58,7 @@ fn a_node_profiles_itself_while_it_pays_and_explains_its_slowest_requests() {
 
     node.shows("/profile?seconds=121", &["400", "1 to 120"]);
     assert_eq!(profile("--out missing/cpu.svg").0, Some(2));
-    fs::write(base.path().join("token"), "sixteen-letters-or-more").expect("a file");
+    fs::write(cluster.path("token"), "sixteen-letters-or-more").expect("a file");
     node.reload("#more", "admin_token_file = 'token'\nslow_requests = 0");
     node.shows("/trace", &["401"]);
     node.shows("/profile", &["401"]);
@@ -67,10 +68,10 @@ fn a_node_profiles_itself_while_it_pays_and_explains_its_slowest_requests() {
 #[test]
 fn a_profile_names_the_running_program_after_an_upgrade_and_keeps_no_memory() {
     let base = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder");
-    let (layout, program) = (cluster(base.path(), 1, 1, 1), base.path().join("quorate"));
+    let (cluster, program) = (Cluster::of(1).formatted(), base.path().join("quorate"));
     crate::processes::copy(env!("CARGO_BIN_EXE_quorate"), &program);
-    let node = Node::start_as(Command::new(&program), base.path(), 1, "", None);
-    let mut payer = client(&layout, 1);
+    let node = Node::start_as(Command::new(&program), &cluster, 1, "", None);
+    let mut payer = cluster.client(1);
     create_accounts(&mut payer);
     fs::remove_file(&program)
         .and_then(|()| fs::write(&program, "the next version"))

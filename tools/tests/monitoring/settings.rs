@@ -2,7 +2,7 @@
 //! reload under load.
 
 use super::*;
-use crate::processes::{client, create_accounts, until};
+use crate::processes::{create_accounts, outcome, until};
 
 fn config(base: &Path, action: &str, file: impl AsRef<[u8]>) -> Command {
     fs::write(base.join("node.toml"), file).expect("a file");
@@ -62,11 +62,10 @@ const BAD: [(&str, &str); 43] = [
 
 #[test]
 fn every_error_names_the_value_and_where_it_came_from() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let base = base.path();
-    cluster(base, 1, 1, 1);
+    let cluster = Cluster::of(1).formatted();
+    let base = cluster.folder();
     let wrong = BAD.iter().filter_map(|(bad, part)| {
-        let (code, said) = run(&mut config(
+        let (code, said) = outcome(&mut config(
             base,
             "check",
             format!("data_dir = 'node-1'\n{bad}\n"),
@@ -78,17 +77,17 @@ fn every_error_names_the_value_and_where_it_came_from() {
     let wrong: String = wrong.collect();
     assert!(wrong.is_empty(), "{wrong}");
     assert!(
-        run(&mut config(base, "check", ""))
+        outcome(&mut config(base, "check", ""))
             .1
             .contains("data_dir is not set")
     );
     assert!(
-        run(&mut config(base, "check", b"\xe4"))
+        outcome(&mut config(base, "check", b"\xe4"))
             .1
             .contains("neither UTF-8")
     );
     for (name, value) in [("QUORATE_IO", "fast"), ("QUORATE_LOG_MAX", "1MiB")] {
-        let (code, said) = run(config(base, "check", "data_dir = 'node-1'").env(name, value));
+        let (code, said) = outcome(config(base, "check", "data_dir = 'node-1'").env(name, value));
         assert!(
             code == Some(2)
                 && said.contains(value)
@@ -100,10 +99,9 @@ fn every_error_names_the_value_and_where_it_came_from() {
 
 #[test]
 fn a_flag_counts_before_the_environment_and_that_before_the_file() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    cluster(base.path(), 1, 1, 1);
+    let cluster = Cluster::of(1).formatted();
     fs::write(
-        base.path().join("node.toml"),
+        cluster.path("node.toml"),
         "data_dir = 'node-1'\nlog_max = 1",
     )
     .expect("a file");
@@ -114,7 +112,7 @@ fn a_flag_counts_before_the_environment_and_that_before_the_file() {
         command
             .env("QUORATE_CLUSTER", "99")
             .env("QUORATE_LOG_MAX", variable);
-        let said = run(command.args(flags).current_dir(base.path())).1;
+        let said = outcome(command.args(flags).current_dir(cluster.folder())).1;
         assert!(said.contains(&format!("log_max is {expected},")), "{said}");
     }
 }
@@ -125,26 +123,25 @@ fn an_open_gateway_overrides_the_users_of_the_file() {
     let file = "data_dir = 'n'\ntigerbeetle = '127.0.0.1:1'\ntigerbeetle_users = [0]";
     for (anywhere, has_users) in [("true", false), ("false", true)] {
         let mut show = config(base.path(), "show", file);
-        let (code, said) = run(show.env("QUORATE_TIGERBEETLE_ANYWHERE", anywhere));
+        let (code, said) = outcome(show.env("QUORATE_TIGERBEETLE_ANYWHERE", anywhere));
         let found = (code, said.contains("tigerbeetle_users"));
         assert_eq!(found, (Some(0), has_users), "{said}");
     }
     let mut start = quorate(&["start", "--config", "node.toml", "--tigerbeetle-anywhere"]);
-    let said = run(start.current_dir(&base)).1;
+    let said = outcome(start.current_dir(&base)).1;
     assert!(said.contains("holds no formatted node"), "{said}");
 }
 
 #[test]
 fn keys_are_beside_the_file_unless_they_are_only_in_the_working_directory() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let put = |name: &str, text: &str| fs::write(base.path().join(name), text).expect("a file");
-    fs::create_dir(base.path().join("etc")).expect("a folder");
+    let cluster = Cluster::of(1).formatted();
+    let put = |name: &str, text: &str| fs::write(cluster.path(name), text).expect("a file");
+    fs::create_dir(cluster.path("etc")).expect("a folder");
     put("etc/node.toml", "data_dir = '../node-1'\nkeys = 'file:k'");
-    cluster(base.path(), 1, 1, 1);
     for (name, text, cause) in [("k", "", "holds no key"), ("etc/k", "x", "line 1 of")] {
         put(name, text);
         let mut check = quorate(&["config", "check", "--config", "etc/node.toml"]);
-        let said = run(check.current_dir(&base)).1;
+        let said = outcome(check.current_dir(cluster.folder())).1;
         assert!(said.contains(cause), "{said}");
     }
 }
@@ -158,7 +155,7 @@ fn a_file_is_read_as_people_and_windows_save_it() {
                     log = warn (node.toml, line 6)\nlog_max = 1000 (node.toml, line 7)\ncold = (hidden) (node.toml, line 9)\n";
     let windows = format!("\u{feff}{}", file.replace('\n', "\r\n"));
     let wide: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    let commented = file.to_owned() + &run(&mut quorate(&["config", "default"])).1;
+    let commented = file.to_owned() + &outcome(&mut quorate(&["config", "default"])).1;
     for bytes in [
         file.as_bytes(),
         windows.as_bytes(),
@@ -166,7 +163,7 @@ fn a_file_is_read_as_people_and_windows_save_it() {
         commented.as_bytes(),
     ] {
         assert_eq!(
-            run(&mut config(base.path(), "show", bytes)),
+            outcome(&mut config(base.path(), "show", bytes)),
             (Some(0), expected.to_owned())
         );
     }
@@ -174,10 +171,9 @@ fn a_file_is_read_as_people_and_windows_save_it() {
 
 #[test]
 fn a_reload_under_load_changes_what_can_change_and_a_bad_file_nothing() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let layout = cluster(base.path(), 1, 1, 1);
-    let node = Node::start(base.path(), 1, "location = 'Oslo'");
-    let mut payer = client(&layout, 1);
+    let cluster = Cluster::of(1).formatted();
+    let node = Node::start(&cluster, 1, "location = 'Oslo'");
+    let mut payer = cluster.client(1);
     create_accounts(&mut payer);
     let mut paid = 0;
     let mut pay_until = |what: &str, is_so: &dyn Fn() -> bool| {

@@ -6,12 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use admin::kinds::{Finder, KINDS};
 
 use super::*;
+use crate::processes::outcome;
 
 const MARK: &str = "<!-- From here on written by tools/tests/monitoring/tables.rs. -->\n";
 
 fn tables() -> String {
     let (mut reloaded, mut restarted) = (Vec::new(), Vec::new());
-    for paragraph in run(&mut quorate(&["config", "default"]))
+    for paragraph in outcome(&mut quorate(&["config", "default"]))
         .1
         .split("\n\n")
         .skip(1)

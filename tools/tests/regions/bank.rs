@@ -1,10 +1,10 @@
 //! A test fixture with several regions, each a cluster of real processes, and checks that their
 //! balances agree.
 
-use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::ops::{Index, IndexMut};
+use std::path::PathBuf;
 
+use bench::testbed::{MapEntry, Regions, map_text};
 use ledger::account::Account;
 use ledger::status::CreateTransferStatus as Status;
 use ledger::transfer::{Transfer, TransferFlags};
@@ -14,30 +14,23 @@ use serde_json::Value;
 use zerocopy::FromBytes;
 
 use crate::caller::{Caller, account, batch, transfer};
-use crate::ports::free_address;
-use crate::processes::{Nodes, quorate, until};
+use crate::cluster::Cluster;
+use crate::processes::{quorate, until};
+use crate::shell::Shell;
 
 pub(crate) const CREATED: u32 = Status::Created.number();
 pub(crate) const PAYER: u128 = 10;
 pub(crate) const PAYEE: u128 = 11;
 
+/// The file name of the map that has all clusters.
+pub(crate) const MAP: &str = "bank.toml";
+
 /// One region, or a decision cluster.
 pub(crate) struct Region {
     name: &'static str,
-    pub(crate) cluster: u64,
     decides: bool,
-    groups: u32,
-    pub(crate) nodes: Vec<Member>,
-}
-
-/// One node of a region.
-pub(crate) struct Member {
-    pub(crate) process: Option<Nodes>,
-    pub(crate) folder: String,
-    pub(crate) listen: SocketAddr,
-    pub(crate) gateway: SocketAddr,
-    pub(crate) peering: SocketAddr,
-    /// The flags that the node gets at its next start, besides those of its region.
+    pub(crate) cluster: Cluster,
+    /// The flags that each node gets at its next start, besides those of its region.
     pub(crate) more_flags: Vec<String>,
 }
 
@@ -45,7 +38,7 @@ pub(crate) struct Member {
 #[derive(Clone, Copy)]
 pub(crate) struct Plan {
     /// The number of nodes of the first region. Every other cluster has one.
-    pub(crate) nodes: usize,
+    pub(crate) nodes: u32,
     /// The number of groups of the first region. Every other cluster has one.
     pub(crate) groups: u32,
     /// The map's `patience` setting, which is the timeout of a payment between regions.
@@ -61,210 +54,133 @@ impl Plan {
 }
 
 pub(crate) struct Bank {
-    base: PathBuf,
     pub(crate) regions: Vec<Region>,
+    pub(crate) files: Regions,
     patience: &'static str,
     clients: u128,
 }
 
 impl Region {
+    pub(crate) fn id(&self) -> u64 {
+        self.cluster.target.cluster
+    }
+
     pub(crate) fn ledger(&self) -> u32 {
-        self.cluster as u32 * 1000
+        self.id() as u32 * 1000
     }
 
     /// Returns the ids of the two accounts that a region keeps for `other`: the first for what it
     /// owes to `other`, and the second for what `other` owes to it.
     fn accounts_for(other: &Region) -> [u128; 2] {
-        [100, 200].map(|kind| kind * 1000 + u128::from(other.cluster))
+        [100, 200].map(|kind| kind * 1000 + u128::from(other.id()))
     }
+}
 
-    pub(crate) fn pid(&self) -> u32 {
-        self.nodes[0].process.as_ref().expect("it runs").pid(1)
+impl Index<usize> for Bank {
+    type Output = Cluster;
+
+    fn index(&self, at: usize) -> &Cluster {
+        &self.regions[at].cluster
+    }
+}
+
+impl IndexMut<usize> for Bank {
+    fn index_mut(&mut self, at: usize) -> &mut Cluster {
+        &mut self.regions[at].cluster
     }
 }
 
 impl Bank {
-    /// Formats and starts all regions and decision clusters, with one node each and the same map.
+    /// Formats and starts regions and decision clusters, each given by its name and its id.
     pub(crate) fn open(
-        base: &Path,
-        names: &[(&'static str, u64)],
-        deciders: &[(&'static str, u64)],
-    ) -> Self {
-        Self::open_as(Plan::SMALL, base, names, deciders)
-    }
-
-    /// Formats and starts all regions according to a plan.
-    pub(crate) fn open_as(
         plan: Plan,
-        base: &Path,
         names: &[(&'static str, u64)],
         deciders: &[(&'static str, u64)],
     ) -> Self {
-        let region = |(at, &(name, cluster)): (usize, &(&'static str, u64))| {
+        let mut regions = Vec::new();
+        for (at, &(name, id)) in names.iter().chain(deciders).enumerate() {
             let Plan { nodes, groups, .. } = if at == 0 { plan } else { Plan::SMALL };
-            let member = |id| Member {
-                process: None,
-                folder: base.join(format!("{name}-{id}")).display().to_string(),
-                listen: free_address(1),
-                gateway: free_address(1),
-                peering: free_address(1),
-                more_flags: Vec::new(),
-            };
-            Region {
+            let cluster = Cluster::of(nodes).id(id).groups(groups).with_gateways();
+            regions.push(Region {
                 name,
-                cluster,
                 decides: at >= names.len(),
-                groups,
-                nodes: (1..=nodes).map(member).collect(),
-            }
-        };
+                cluster: cluster.formatted(),
+                more_flags: vec![String::new(); nodes as usize],
+            });
+        }
+        let all = Vec::from_iter(regions.iter().map(|region| region.name));
+        let files = Regions::new(quorate(&[]), &all, Some(&std::env::temp_dir()));
         let mut bank = Self {
-            base: base.to_owned(),
-            regions: names
-                .iter()
-                .chain(deciders)
-                .enumerate()
-                .map(region)
-                .collect(),
+            regions,
+            files: files.expect("the certificates are made"),
             patience: plan.patience,
             clients: 0,
         };
-        let named: Vec<&str> = bank.regions.iter().map(|region| region.name).collect();
-        let regions = named.join(",");
-        let cert = [
-            "cert",
-            "new",
-            "--domain",
-            "bank.example",
-            "--regions",
-            &regions,
-            "--out",
-            "bank",
-        ];
-        assert!(bank.succeeds(&cert));
-        std::fs::write(base.join("bank.toml"), bank.map()).expect("writable");
-        for at in 0..bank.regions.len() {
-            (0..bank.regions[at].nodes.len()).for_each(|node| bank.format(at, node));
-            bank.start(at, "bank.toml");
-        }
-        for at in 0..names.len() {
-            bank.create_accounts(at);
-        }
+        bank.write(MAP, &bank.map());
+        (0..all.len()).for_each(|at| bank.start(at, MAP));
+        (0..names.len()).for_each(|at| bank.create_accounts(at));
         bank
     }
 
-    /// Gives a stopped node a newly formatted folder.
-    pub(crate) fn format(&self, at: usize, node: usize) {
-        let region = &self.regions[at];
-        let folder = &region.nodes[node].folder;
-        if Path::new(folder).exists() {
-            std::fs::remove_dir_all(folder).expect("it is ours");
-        }
-        let nodes = (1..).zip(&region.nodes);
-        let nodes: Vec<String> = nodes
-            .map(|(id, one)| format!("{id}={}", one.listen))
-            .collect();
-        assert!(self.succeeds(&[
-            "format",
-            "--segment=4MiB",
-            &format!("--data-dir={folder}"),
-            &format!("--cluster={}", region.cluster),
-            &format!("--groups={}", region.groups),
-            &format!("--node={}", node + 1),
-            &format!("--nodes={}", nodes.join(",")),
-        ]));
+    /// Returns the path of a file in the folder of the maps.
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.files.folder().join(name)
     }
 
-    pub(crate) fn succeeds(&self, arguments: &[&str]) -> bool {
-        let status = quorate(arguments).current_dir(&self.base).status();
-        status.expect("the binary runs").success()
+    /// Returns a shell in the folder of the maps.
+    pub(crate) fn local(&self) -> Shell {
+        Shell::new(self.files.folder())
+    }
+
+    /// Returns a shell whose commands are addressed to the first node of a region.
+    pub(crate) fn remote(&self, at: usize) -> Shell {
+        let (id, address) = (self.regions[at].id(), self[at].address(0));
+        self.local()
+            .with(&format!("--cluster={id} --addresses={address}"))
     }
 
     pub(crate) fn map(&self) -> String {
         self.map_without("", self.patience)
     }
 
-    /// Writes a map file with the timeout `patience`, leaving out the cluster named `without`, if
+    /// Returns a map with the timeout `patience`, which leaves out the cluster named `without`, if
     /// there is one.
-    pub(crate) fn write_map(&self, file: &str, without: &str, patience: &str) {
-        let map = self.map_without(without, patience);
-        std::fs::write(self.base.join(file), map).expect("writable");
-    }
-
-    fn map_without(&self, without: &str, patience: &str) -> String {
-        let listed = self.regions.iter().filter(|region| region.name != without);
-        let region = |region: &Region| {
-            let Region { name, cluster, .. } = region;
-            let peering = region.nodes.iter().map(|node| node.peering.to_string());
-            let peering: Vec<String> = peering.collect();
-            let mut head = format!(
-                "[[region]]\nname = \"{name}\"\ncluster = {cluster}\npeering = {peering:?}\n"
-            );
-            if region.groups > 1 {
-                head += &format!("groups = {}\n", region.groups);
+    pub(crate) fn map_without(&self, without: &str, patience: &str) -> String {
+        let entry = |region: &Region| {
+            let mut entry = MapEntry::of(region.name, &region.cluster);
+            entry.decides = region.decides;
+            if !region.decides {
+                let is_partner = |other: &&Region| !other.decides && other.name != region.name;
+                let claim =
+                    |other: &Region| (other.name.to_owned(), vec![Region::accounts_for(other)[1]]);
+                entry.accounts_of = self.regions.iter().filter(is_partner).map(claim).collect();
+                entry.ledgers.push(region.ledger()..=region.ledger() + 999);
             }
-            if region.decides {
-                return head + "decides = true\n";
-            }
-            let others = listed
-                .clone()
-                .filter(|other| !other.decides && other.name != *name);
-            let others = others
-                .map(|other| format!("{} = [{}]", other.name, Region::accounts_for(other)[1]));
-            let others: Vec<String> = others.collect();
-            let (from, others) = (region.ledger(), others.join(", "));
-            format!(
-                "{head}ledgers = [\"{from}..{}\"]\naccounts_of = {{ {others} }}\n",
-                from + 999
-            )
+            entry
         };
-        let regions: Vec<String> = listed.clone().map(region).collect();
-        format!("patience = \"{patience}\"\n\n{}", regions.join("\n"))
+        let listed = self.regions.iter().filter(|region| region.name != without);
+        map_text(
+            &format!("patience = \"{patience}\""),
+            &Vec::from_iter(listed.map(entry)),
+        )
     }
 
-    /// Lists the flags of a region's first node.
-    pub(crate) fn flags(&self, at: usize, map: &str) -> Vec<String> {
-        self.flags_of(at, 0, map)
+    /// Writes a map under this file name.
+    pub(crate) fn write(&self, file: &str, map: &str) {
+        self.files.write_map(file, map).expect("it is writable");
     }
 
-    fn flags_of(&self, at: usize, node: usize, map: &str) -> Vec<String> {
-        let region = &self.regions[at];
-        let tls = self.base.join(format!("bank/region-{}", region.name));
-        [
-            "--tigerbeetle",
-            &region.nodes[node].gateway.to_string(),
-            "--map",
-            &self.base.join(map).display().to_string(),
-            "--region-tls",
-            &tls.display().to_string(),
-        ]
-        .map(str::to_owned)
-        .into_iter()
-        .chain(region.nodes[node].more_flags.clone())
-        .collect()
-    }
-
-    /// Starts a region, or kills it and starts it again.
+    /// Starts a region with the map of this file name, or kills it and starts it again.
     pub(crate) fn start(&mut self, at: usize, map: &str) {
-        (0..self.regions[at].nodes.len()).for_each(|node| self.start_node(at, node, map));
+        (0..self[at].count()).for_each(|node| self.start_node(at, node, map));
     }
 
     /// Starts a node, or kills it and starts it again.
     pub(crate) fn start_node(&mut self, at: usize, node: usize, map: &str) {
-        self.kill(at, node);
-        let flags = self.flags_of(at, node, map);
-        let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-        let member = &mut self.regions[at].nodes[node];
-        let folder = std::slice::from_ref(&member.folder);
-        member.process = Some(Nodes::start(folder, "threads", &flags));
-        until("the gateway is open", || {
-            std::net::TcpStream::connect(member.gateway).is_ok()
-        });
-    }
-
-    /// Kills a node if it runs.
-    pub(crate) fn kill(&mut self, at: usize, node: usize) {
-        self.regions[at].nodes[node].process = None;
+        let region = &mut self.regions[at];
+        let flags = self.files.flags(region.name, map).join(" ");
+        let flags = format!("{flags} {}", region.more_flags[node]);
+        region.cluster.start(node, &flags);
     }
 
     /// Registers a new session at the gateway of a region's first node.
@@ -275,26 +191,26 @@ impl Bank {
     /// Registers a new session at the gateway of a node.
     pub(crate) fn client_at(&mut self, at: usize, node: usize) -> Caller {
         self.clients += 1;
-        let region = &self.regions[at];
-        let mut caller = Caller::connect(region.nodes[node].gateway, 1000 + self.clients);
-        caller.envelope.cluster = region.cluster.into();
-        caller.register();
-        caller
+        self[at].caller(node, 1000 + self.clients)
     }
 
-    pub(crate) fn create_accounts(&mut self, at: usize) {
-        let region = &self.regions[at];
+    /// Lists the ids of a region's accounts.
+    fn account_ids(&self, at: usize) -> Vec<u128> {
         let others = self
             .regions
             .iter()
-            .filter(|other| other.name != region.name);
-        let ids = others.flat_map(Region::accounts_for).chain([PAYER, PAYEE]);
-        let accounts: Vec<Account> = ids.map(|id| account(id, region.ledger())).collect();
+            .filter(|other| other.name != self.regions[at].name);
+        others
+            .flat_map(Region::accounts_for)
+            .chain([PAYER, PAYEE])
+            .collect()
+    }
+
+    pub(crate) fn create_accounts(&mut self, at: usize) {
+        let (ids, ledger) = (self.account_ids(at), self.regions[at].ledger());
+        let accounts = Vec::from_iter(ids.iter().map(|id| account(*id, ledger)));
         let created = self.client(at).create_accounts(&accounts);
-        assert!(
-            created.iter().all(|status| *status == CREATED),
-            "{created:?}"
-        );
+        assert_eq!(created, vec![CREATED; ids.len()]);
     }
 
     /// Builds the chain of a payment from one region to others. For each receiving region, one
@@ -332,19 +248,13 @@ impl Bank {
     }
 
     /// Runs a command against a region, and returns its JSON document, or null if there is none.
-    pub(crate) fn document(&self, at: usize, words: &[&str]) -> Value {
-        let region = &self.regions[at];
-        let cluster = format!("--cluster={}", region.cluster);
-        let addresses = format!("--addresses={}", region.nodes[0].listen);
-        let mut command = quorate(words);
-        command.args([&cluster, &addresses, "--output=json"]);
-        let output = command.stdout(Stdio::piped()).output();
-        serde_json::from_slice(&output.expect("the binary runs").stdout).unwrap_or_default()
+    pub(crate) fn document(&self, at: usize, line: &str) -> Value {
+        self.remote(at).document(line)
     }
 
     /// Returns whether a cluster has an open transaction, or `None` if it does not answer.
     pub(crate) fn has_open_transactions(&self, at: usize) -> Option<bool> {
-        let listed = self.document(at, &["transactions"]);
+        let listed = self.document(at, "transactions");
         Some(!listed["transactions"].as_array()?.is_empty())
     }
 
@@ -362,15 +272,7 @@ impl Bank {
         });
         let mut books = Vec::new();
         for (&at, client) in places.iter().zip(&mut clients) {
-            let others = self
-                .regions
-                .iter()
-                .filter(|other| other.name != self.regions[at].name);
-            let ids: Vec<u128> = others
-                .flat_map(Region::accounts_for)
-                .chain([PAYER, PAYEE])
-                .collect();
-            let accounts = look_up::<Account>(client, LOOKUP_ACCOUNTS, &ids);
+            let accounts = look_up::<Account>(client, LOOKUP_ACCOUNTS, &self.account_ids(at));
             let is_free = |one: &Account| one.debits_pending == 0 && one.credits_pending == 0;
             assert!(accounts.iter().all(is_free), "{accounts:?}");
             let posted = |one: &Account| (one.debits_posted.get(), one.credits_posted.get());

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
@@ -16,8 +16,8 @@ use net::tls::stream::{Reception, Wire};
 
 use super::Office;
 use crate::ports::free_address;
-use crate::processes::{Ends, quorate, until};
-use crate::regions::bank::{Bank, CREATED};
+use crate::processes::{files_below, until};
+use crate::regions::bank::{Bank, CREATED, Plan};
 
 const NAMES: [&str; 4] = ["de", "us", "in", "decider"];
 const PAYMENTS: u64 = 125;
@@ -28,23 +28,6 @@ const RULES: &str = "\
 [[rule]]\nname = 'only a token leaves'\nwhen = { outgoing = true }\nempty = ['user_data_64']\n\
 [[rule]]\nname = 'sanctions'\nwhen = { codes = [66] }\nrefuse = true\nanswer = 'debit_account_already_closed'\n";
 
-pub(super) fn files(folder: &Path) -> Vec<PathBuf> {
-    let paths = std::fs::read_dir(folder)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .map(|entry| entry.path());
-    paths
-        .flat_map(|path| {
-            if path.is_dir() {
-                files(&path)
-            } else {
-                vec![path]
-            }
-        })
-        .collect()
-}
-
 /// Returns whether a file below a folder contains one of the values.
 pub(crate) fn has_bytes(folder: &Path, values: &[[u8; 16]]) -> bool {
     let has = |bytes: Vec<u8>| {
@@ -52,7 +35,7 @@ pub(crate) fn has_bytes(folder: &Path, values: &[[u8; 16]]) -> bool {
             .iter()
             .any(|value| memchr::memmem::find(&bytes, value).is_some())
     };
-    files(folder)
+    files_below(folder)
         .iter()
         .filter_map(|path| std::fs::read(path).ok())
         .any(has)
@@ -118,10 +101,9 @@ fn pump(
 }
 
 /// Starts a relay for the connections of one region to another, and returns its address.
-fn relay(base: &Path, regions: [usize; 2], to: SocketAddr, heard: &Heard) -> SocketAddr {
-    let [caller, callee] = regions.map(|at| {
-        Tls::open(&base.join(format!("bank/region-{}", NAMES[at]))).expect("good certificates")
-    });
+fn relay(bank: &Bank, regions: [usize; 2], to: SocketAddr, heard: &Heard) -> SocketAddr {
+    let [caller, callee] =
+        regions.map(|at| Tls::open(&bank.files.certificate(NAMES[at])).expect("good certificates"));
     let (address, heard) = (free_address(1), Arc::clone(heard));
     let listener = TcpListener::bind(address).expect("a free port");
     let reception = Reception {
@@ -149,40 +131,21 @@ fn relay(base: &Path, regions: [usize; 2], to: SocketAddr, heard: &Heard) -> Soc
     address
 }
 
-/// Restarts a region with a map that leads through relays, with a store, and with its log in a file.
-fn behind_relays(bank: &mut Bank, base: &Path, at: usize, heard: &Heard) -> Ends {
-    let (mut map, own) = (bank.map(), base.join(format!("{}-1", NAMES[at])));
+/// Restarts a region with a map that leads through relays, with a store, and with a detailed log.
+fn behind_relays(bank: &mut Bank, at: usize, heard: &Heard) {
+    let mut map = bank.map();
     for other in (0..NAMES.len()).filter(|other| *other != at) {
-        let port = bank.regions[other].nodes[0].peering;
+        let port = bank[other].ports[0].peering;
         map = map.replace(
             &format!("\"{port}\""),
-            &format!("\"{}\"", relay(base, [at, other], port, heard)),
+            &format!("\"{}\"", relay(bank, [at, other], port, heard)),
         );
     }
-    let (name, store) = (
-        format!("{}.toml", NAMES[at]),
-        base.join(format!("{}-kept", NAMES[at])),
-    );
-    std::fs::write(base.join(&name), map).expect("it is writable");
-    std::fs::create_dir_all(store.join("store")).expect("it is writable");
-    bank.kill(at, 0);
-    let mut command = quorate(&[
-        "start",
-        "--io=threads",
-        "--reserve-transfers=0",
-        "--log=debug",
-    ]);
-    command
-        .arg("--data-dir")
-        .arg(own)
-        .args(bank.flags(at, &name))
-        .arg(format!("--cold=file://{}/store", store.display()));
-    let log = std::fs::File::create(store.join("log")).expect("it is writable");
-    let node = Ends(command.stderr(log).spawn().expect("the binary runs"));
-    until("the gateway is open", || {
-        TcpStream::connect(bank.regions[at].nodes[0].gateway).is_ok()
-    });
-    node
+    let name = format!("{}.toml", NAMES[at]);
+    bank.write(&name, &map);
+    std::fs::create_dir(bank[at].path("store")).expect("it is writable");
+    bank.regions[at].more_flags[0] = "--log=debug --cold @store".into();
+    bank.start(at, &name);
 }
 
 /// Makes a region's payments, with eight known values each. Returns the values that may leave it.
@@ -228,7 +191,7 @@ fn pay(bank: &mut Bank, at: usize) -> BTreeSet<u64> {
 }
 
 /// Returns the known values of a region that it has sent, and those that the others have stored.
-fn found(base: &Path, at: usize, heard: &Heard) -> [BTreeSet<u64>; 2] {
+fn found(bank: &Bank, at: usize, heard: &Heard) -> [BTreeSet<u64>; 2] {
     let known = BTreeSet::from_iter(
         (0..=PAYMENTS).flat_map(|number| (0..8).map(move |field| value(at, number, field))),
     );
@@ -237,10 +200,8 @@ fn found(base: &Path, at: usize, heard: &Heard) -> [BTreeSet<u64>; 2] {
         .iter()
         .filter(|(region, _)| *region == at)
         .flat_map(|(_, bytes)| values_in(bytes));
-    let others = NAMES.iter().filter(|name| **name != NAMES[at]);
-    let paths = others
-        .flat_map(|name| ["1", "kept"].map(|kind| files(&base.join(format!("{name}-{kind}")))))
-        .flatten();
+    let others = (0..NAMES.len()).filter(|other| *other != at);
+    let paths = others.flat_map(|other| files_below(bank[other].folder()));
     let stored = paths
         .filter_map(|path| std::fs::read(path).ok())
         .flat_map(|bytes| values_in(&bytes));
@@ -252,27 +213,14 @@ fn found(base: &Path, at: usize, heard: &Heard) -> [BTreeSet<u64>; 2] {
 
 #[test]
 fn only_the_permitted_fields_of_permitted_payments_leave_a_region() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (base, heard) = (base.path(), Heard::default());
-    let plan = crate::regions::bank::Plan {
+    let heard = Heard::default();
+    let plan = Plan {
         patience: "30s",
-        ..crate::regions::bank::Plan::SMALL
+        ..Plan::SMALL
     };
-    let mut bank = Bank::open_as(
-        plan,
-        base,
-        &[("de", 1), ("us", 2), ("in", 3)],
-        &[("decider", 4)],
-    );
-    let _nodes =
-        Vec::from_iter((0..NAMES.len()).map(|at| behind_relays(&mut bank, base, at, &heard)));
-    let offices = [0, 1, 2].map(|at| {
-        Office::open(
-            base,
-            at as u64 + 1,
-            format!("--addresses {}", bank.regions[at].nodes[0].listen),
-        )
-    });
+    let mut bank = Bank::open(plan, &[("de", 1), ("us", 2), ("in", 3)], &[("decider", 4)]);
+    (0..NAMES.len()).for_each(|at| behind_relays(&mut bank, at, &heard));
+    let offices = [0, 1, 2].map(|at| Office::of(&bank[at]));
     offices.iter().for_each(|office| office.put(1, RULES));
     let permitted = [0, 1, 2].map(|at| pay(&mut bank, at));
     until("no transaction is open", || {
@@ -280,7 +228,7 @@ fn only_the_permitted_fields_of_permitted_payments_leave_a_region() {
     });
     for (at, permitted) in permitted.iter().enumerate() {
         assert_eq!(
-            found(base, at, &heard),
+            found(&bank, at, &heard),
             [permitted.clone(), permitted.clone()],
             "{}",
             NAMES[at]
@@ -305,7 +253,7 @@ fn only_the_permitted_fields_of_permitted_payments_leave_a_region() {
     chain[1].user_data_64 = leak.into();
     assert_eq!(bank.client(0).create_transfers(&chain), [CREATED; 2]);
     assert_eq!(
-        found(base, 0, &heard).map(|all| Vec::from_iter(&all - &permitted[0])),
+        found(&bank, 0, &heard).map(|all| Vec::from_iter(&all - &permitted[0])),
         [[leak]; 2]
     );
 }

@@ -19,8 +19,7 @@ fn pay(http: &mut Http, id: u64, accounts: (u64, u64), ledger: u32) -> String {
 
 #[test]
 fn a_daily_list_of_owners_covers_their_present_and_future_accounts_in_all_groups() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (_node, office, mut http) = node(base.path());
+    let (_cluster, office, mut http) = node();
     let example = rulebook::examples::EUROPEAN_UNION;
     office.put(
         1,
@@ -30,7 +29,7 @@ fn a_daily_list_of_owners_covers_their_present_and_future_accounts_in_all_groups
     let load = |owners: std::ops::Range<u64>, more: &str| {
         let rows = String::from_iter(owners.map(|owner| format!("{owner},\"Doe, J.\"\r\n")));
         std::fs::write(
-            base.path().join("list.csv"),
+            office.shell.base.join("list.csv"),
             format!("owner,name\r\n{rows}"),
         )
         .expect("it is writable");
@@ -67,12 +66,12 @@ fn a_daily_list_of_owners_covers_their_present_and_future_accounts_in_all_groups
         ],
         ["created"; 2]
     );
-    refuse_wrong_lists(&office, &base.path().join("list.csv"));
+    refuse_wrong_lists(&office, &office.shell.base.join("list.csv"));
     look_up_the_marked(&office, &mut http);
 }
 
 /// Each of these lists would remove the mark from somebody who must keep it.
-fn refuse_wrong_lists(office: &Office<'_>, file: &std::path::Path) {
+fn refuse_wrong_lists(office: &Office, file: &std::path::Path) {
     office.expect("rules mark sanctioned 3 --ledger 2", 0, "");
     for (list, flags, code, words) in [
         ("owner\n", "--owner", 2, "list.csv"),
@@ -97,7 +96,7 @@ fn refuse_wrong_lists(office: &Office<'_>, file: &std::path::Path) {
 }
 
 /// Lists 19,993 owners and one account, and then takes the effect from their mark.
-fn look_up_the_marked(office: &Office<'_>, http: &mut Http) {
+fn look_up_the_marked(office: &Office, http: &mut Http) {
     let listed = office.expect(
         "rules marked sanctioned --output csv",
         0,
@@ -118,8 +117,7 @@ fn look_up_the_marked(office: &Office<'_>, http: &mut Http) {
 
 #[test]
 fn a_mark_of_an_owner_that_only_one_group_refuses_is_no_refusal() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (_node, office, mut http) = node(base.path());
+    let (_cluster, office, mut http) = node();
     office.put(1, super::RULES);
     assert_eq!(
         [
@@ -138,8 +136,7 @@ fn a_mark_of_an_owner_that_only_one_group_refuses_is_no_refusal() {
 
 #[test]
 fn a_customer_learns_what_is_left_and_the_trail_has_each_release() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (_node, office, mut http) = node(base.path());
+    let (_cluster, office, mut http) = node();
     let rules = "\
         [[rule]]\nname = 'deposits'\nwhen = { ledgers = [1], credit_codes = [200] }\n\
         total = { most = 12, per = 'credit_owner', last = '30 days' }\n\
@@ -193,8 +190,7 @@ fn a_customer_learns_what_is_left_and_the_trail_has_each_release() {
 
 #[test]
 fn a_client_that_may_pay_but_not_read_posts_without_a_ledger_and_sees_no_foreign_sum() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (_node, office, mut http) = node(base.path());
+    let (_cluster, office, mut http) = node();
     open(&mut http, 11, 4, 7);
     office.put(
         1,

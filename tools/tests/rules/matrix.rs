@@ -6,9 +6,8 @@ use engine::{Account, Transfer, TransferFlags};
 
 use super::Office;
 use crate::caller::Caller;
-use crate::ports::free_address;
-use crate::processes::{Nodes, until};
-use crate::regions::bank::{Bank, CREATED, PAYEE, PAYER, Plan};
+use crate::cluster::Cluster;
+use crate::regions::bank::{Bank, CREATED, MAP, PAYEE, PAYER, Plan};
 
 /// The ledgers of the region with the rules, which lie in two groups, and that of the other region.
 const HOME: u32 = 1000;
@@ -232,7 +231,7 @@ impl Payers<'_> {
 }
 
 /// Returns the number of transfers that the reports of the last two days list.
-fn reported(office: &Office<'_>) -> usize {
+fn reported(office: &Office) -> usize {
     let today = jiff::Timestamp::now();
     let days = [today - jiff::SignedDuration::from_hours(24), today];
     let report = |day: &jiff::Timestamp| {
@@ -246,26 +245,20 @@ fn reported(office: &Office<'_>) -> usize {
 
 #[test]
 fn every_demand_holds_on_every_way_after_an_upgrade_and_after_a_restore() {
-    let base = tempfile::tempdir().expect("a temporary folder");
     let plan = Plan {
         groups: 2,
         patience: "30s",
         ..Plan::SMALL
     };
-    let mut bank = Bank::open_as(plan, base.path(), &[("de", 1), ("us", 2)], &[]);
-    let store = format!("file://{}/store", base.path().display());
-    bank.kill(0, 0);
-    bank.format(0, 0);
-    crate::levels::describe_as_level(&bank.regions[0].nodes[0].folder, 5);
-    bank.regions[0].nodes[0].more_flags =
-        vec![format!("--cold={store}"), "--cold-every=100ms".to_owned()];
-    bank.start(0, "bank.toml");
+    let mut bank = Bank::open(plan, &[("de", 1), ("us", 2)], &[]);
+    let store = format!("file://{}", bank.path("store").display());
+    bank[0].kill(0);
+    bank[0].format(0);
+    crate::levels::describe_as_level(&bank[0].folder_of(0), 5);
+    bank.regions[0].more_flags[0] = format!("--cold={store} --cold-every=100ms");
+    bank.start(0, MAP);
     bank.create_accounts(0);
-    let office = Office::open(
-        base.path(),
-        1,
-        format!("--addresses {}", bank.regions[0].nodes[0].listen),
-    );
+    let office = Office::of(&bank[0]);
     office.put(1, &rules());
     assert_eq!(office.json("upgrade")["level_before"], 5);
     let (mut home, abroad) = (bank.client(0), bank.client(1));
@@ -284,23 +277,16 @@ fn every_demand_holds_on_every_way_after_an_upgrade_and_after_a_restore() {
     assert_eq!(reported(&office), WAYS.len() - 1);
 
     office.await_backup();
-    let (address, gateway) = (free_address(1), free_address(1));
-    let line = format!(
-        "restore --from {store} --cluster 7 --node 1 --nodes 1={address} --data-dir restored"
-    );
-    let (code, told) = office.local(&line);
-    assert_eq!(code, 0, "{told}");
-    let folder = base.path().join("restored").display().to_string();
-    let _node = Nodes::start(&[folder], "threads", &[&format!("--tigerbeetle={gateway}")]);
-    until("the gateway is open", || {
-        std::net::TcpStream::connect(gateway).is_ok()
-    });
-    payers.home = Caller::connect(gateway, 9);
-    payers.home.envelope.cluster = 7;
-    payers.home.register();
+    let mut successor = Cluster::of(1).id(7).groups(2).with_gateways().formatted();
+    successor.wipe(0).expect("it is ours");
+    successor
+        .restore(&store, None, &[])
+        .expect("it is restored");
+    successor.start(0, "");
+    payers.home = successor.caller(0, 9);
     let at_home = WAYS.partition_point(|way| *way < Way::BesidePaymentAbroad);
     payers.try_every_demand(&WAYS[..at_home]);
-    let restored = Office::open(base.path(), 7, format!("--addresses {address}"));
+    let restored = Office::of(&successor);
     assert_eq!(reported(&restored), WAYS.len() - 1 + at_home);
     restored.expect(
         "rules log --count 1000",

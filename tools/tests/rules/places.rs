@@ -3,78 +3,57 @@
 use std::path::Path;
 use std::time::Duration;
 
-use engine::{GroupId, Layout, Transfer};
+use engine::{GroupId, Transfer};
 use ledger::instruction::operation::CREATE_TRANSFERS;
 use zerocopy::IntoBytes;
 
 use super::Office;
 use super::border::has_bytes;
+use crate::cluster::Cluster;
 use crate::operator::format;
-use crate::ports::free_address;
-use crate::processes::*;
+use crate::processes::{
+    CLUSTER, PATIENCE, create_accounts, create_transfers, files_below, large_transfers, transfers,
+    until,
+};
 
 const INDIA: &str = "[residency]\nsites = ['Chennai', 'Pune', 'Hyderabad']\n";
 
-fn start(folder: &str, site: &str, more: &[&str]) -> Nodes {
-    Nodes::start(
-        &[folder.to_owned()],
-        "threads",
-        &[&["--location", site], more].concat(),
-    )
-}
-
-fn three(base: &Path, sites: [&str; 3]) -> (Layout, Vec<String>, Vec<Nodes>) {
-    let (layout, folders) = layout(base);
-    let nodes = Vec::from_iter(
-        folders
-            .iter()
-            .zip(sites)
-            .map(|(folder, site)| start(folder, site, &[])),
-    );
-    create_accounts(&mut client(&layout, 1));
-    (layout, folders, nodes)
+/// Starts three nodes at these sites. An empty site means no location.
+fn three(sites: [&str; 3]) -> (Cluster, Office) {
+    let mut cluster = Cluster::of(3).formatted();
+    for (node, site) in sites.iter().enumerate() {
+        cluster.start(node, &format!("--location={site}"));
+    }
+    create_accounts(&mut cluster.client(1));
+    let office = Office::of(&cluster);
+    (cluster, office)
 }
 
 /// Makes a payment that can be recognised in files, and returns those bytes.
-pub(super) fn pay_secretly(layout: &Layout, id: u128) -> [u8; 16] {
+pub(super) fn pay_secretly(cluster: &Cluster, id: u128) -> [u8; 16] {
     let payment = large_transfers(id, 1);
-    create_transfers(&mut client(layout, id), &payment);
+    create_transfers(&mut cluster.client(id), &payment);
     payment[0].user_data_128.to_bytes()
 }
 
-impl Office<'_> {
+impl Office {
     /// Waits until the backup has everything that has been answered so far.
     pub(super) fn await_backup(&self) {
         let now = engine::clock::SystemClock.wall();
         // An idle cluster stores no further moment.
         self.expect("account create 77777 --ledger 1000", 0, "");
-        until("the backup is new", || {
-            let status = self
-                .local(&format!("status --output json {}", self.flags))
-                .1;
-            let status: serde_json::Value = serde_json::from_str(&status).unwrap_or_default();
-            status["backup"]["newest_ns"].as_u64() >= Some(now)
-        });
+        self.shell
+            .status_when(|status| status["backup"]["newest_ns"].as_u64() >= Some(now));
     }
 
     fn await_trouble(&self, words: &str) {
-        until(words, || {
-            self.local(&format!("status {}", self.flags))
-                .1
-                .contains(words)
-        });
+        until(words, || self.shell.run("status").1.contains(words));
     }
 }
 
 #[test]
 fn a_node_at_a_forbidden_site_gets_no_entry_however_it_came_there() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (layout, folders, mut nodes) = three(base.path(), ["Chennai", "Pune", "Virginia"]);
-    let office = Office::open(
-        base.path(),
-        CLUSTER,
-        format!("--addresses {}", addresses_of(&layout)),
-    );
+    let (mut cluster, office) = three(["Chennai", "Pune", "Virginia"]);
     office.expect("status --until healthy", 0, "");
     office.prepare(1, INDIA);
     office.expect(
@@ -82,129 +61,83 @@ fn a_node_at_a_forbidden_site_gets_no_entry_however_it_came_there() {
         1,
         "node 3 has the location \"Virginia\"",
     );
-    let mut restart = |site: &str, more: &[&str], between: &dyn Fn()| {
-        nodes.truncate(2);
-        between();
-        nodes.push(start(&folders[2], site, more));
-    };
-    restart("Hyderabad", &[], &|| ());
+    cluster.start(2, "--location Hyderabad");
     office.expect("status --until healthy", 0, "");
     office.expect("rules put r.toml", 0, "in force");
     office.prepare(2, &format!("{INDIA}encrypted = true\n"));
     office.expect("rules put r.toml", 1, "node 1 has no --keys");
 
-    let listed = Vec::from_iter(
-        layout
-            .nodes
-            .iter()
-            .map(|node| format!("{}={}", node.id, node.address)),
-    )
-    .join(",");
-    let empty = || {
-        std::fs::remove_dir_all(&folders[2]).expect("it is ours");
-        format(Path::new(&folders[2]), "3", &listed, &[]);
-    };
-    let mut secrets = Vec::new();
-    for (id, more, between) in [
-        (10, &[][..], &(|| ()) as &dyn Fn()),
-        (11, &["--lost-disk"], &empty),
-    ] {
-        restart("Virginia", more, between);
-        secrets.push(pay_secretly(&layout, id));
+    let (mut secrets, folders) = (Vec::new(), [0, 1, 2].map(|node| cluster.folder_of(node)));
+    for (id, flag) in [(10, ""), (11, "--lost-disk")] {
+        cluster.kill(2);
+        if !flag.is_empty() {
+            cluster.format(2);
+        }
+        cluster.start(2, &format!("--location Virginia {flag}"));
+        secrets.push(pay_secretly(&cluster, id));
         office.await_trouble("node 3 receives no data");
-        assert!(
-            has_bytes(Path::new(&folders[0]), &secrets)
-                && !has_bytes(Path::new(&folders[2]), &secrets)
-        );
+        assert!(has_bytes(&folders[0], &secrets) && !has_bytes(&folders[2], &secrets));
     }
-    restart("Hyderabad", &["--lost-disk"], &|| ());
-    until("it has caught up", || {
-        has_bytes(Path::new(&folders[2]), &secrets[1..])
-    });
+    cluster.start(2, "--location Hyderabad --lost-disk");
+    until("it has caught up", || has_bytes(&folders[2], &secrets[1..]));
     office.expect("status --until healthy", 0, "");
 
-    let (folder, address) = (base.path().join("node-4"), free_address(1));
+    let (folder, address) = (cluster.path("node-4"), cluster.add().expect("free ports"));
     let (code, told) = office.local(&format!(
         "format --data-dir node-4 --cluster {CLUSTER} --node 4 --join {} --address {address}",
-        layout.nodes[0].address
+        cluster.address(0)
     ));
     assert_eq!(code, 0, "{told}");
-    let _newcomer = start(&folder.display().to_string(), "Virginia", &[]);
-    let (code, told) = office.local(&format!(
-        "members --add 4={address} --timeout 5s {}",
-        office.flags
-    ));
-    assert!(code != 0 && !has_bytes(&folder, &secrets), "{told}");
+    cluster.start(3, "--location Virginia");
+    let (code, told) = office
+        .shell
+        .run(&format!("members --add 4={address} --timeout 5s"));
+    assert!(code != Some(0) && !has_bytes(&folder, &secrets), "{told}");
 }
 
 #[test]
 fn a_restart_of_all_nodes_does_not_forget_the_residency() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (layout, folders, mut nodes) = three(base.path(), ["Pune", "Pune", ""]);
-    let office = Office::open(
-        base.path(),
-        CLUSTER,
-        format!("--addresses {}", addresses_of(&layout)),
-    );
+    let (mut cluster, office) = three(["Pune", "Pune", ""]);
     office.expect("status --until healthy", 0, "");
     office.prepare(1, "[[rule]]\nname = 'two'\nwhen = {}\nsites = 2\n");
     office.expect("rules put r.toml", 1, "name only 1");
-    nodes.truncate(2);
-    let secret = pay_secretly(&layout, 10);
+    cluster.kill(2);
+    let secret = pay_secretly(&cluster, 10);
     office.put(1, INDIA);
-    nodes.clear();
-    nodes.extend([
-        start(&folders[2], "Virginia", &[]),
-        start(&folders[0], "Pune", &[]),
-    ]);
+    cluster.kill_all();
+    cluster.start(2, "--location Virginia");
+    cluster.start(0, "--location Pune");
     office.await_trouble("node 3 receives no data");
-    assert!(!has_bytes(Path::new(&folders[2]), &[secret]));
+    assert!(!has_bytes(&cluster.folder_of(2), &[secret]));
 }
 
 #[test]
 fn a_store_that_is_not_listed_gets_no_object() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (folder, address) = (base.path().join("node"), free_address(1));
-    format(&folder, "1", &format!("1={address}"), &[]);
-    let [home, abroad] = ["home", "abroad"].map(|name| base.path().join(name));
-    let with = |store: &Path| {
-        std::fs::create_dir_all(store).expect("it is writable");
-        start(
-            &folder.display().to_string(),
-            "Pune",
-            &[
-                "--cold",
-                &format!("file://{}", store.display()),
-                "--cold-every",
-                "100ms",
-            ],
-        )
-    };
-    let (node, layout) = (with(&home), crate::operator::lone(address));
-    create_accounts(&mut client(&layout, 1));
-    let office = Office::open(base.path(), CLUSTER, format!("--addresses {address}"));
+    let mut cluster = Cluster::of(1)
+        .flags("--location Pune --cold-every 100ms")
+        .formatted();
+    let [home, abroad] = ["home", "abroad"].map(|name| cluster.path(name));
+    for store in [&home, &abroad] {
+        std::fs::create_dir(store).expect("it is writable");
+    }
+    cluster.start(0, "--cold @home");
+    create_accounts(&mut cluster.client(1));
+    let office = Office::of(&cluster);
     let listing = |store: &Path| format!("[residency]\nstores = ['file://{}']\n", store.display());
     office.prepare(1, &listing(&abroad));
     office.expect("rules put r.toml", 1, "which `stores` does not list");
     office.put(1, &listing(&home));
-    drop(node);
-    let _node = with(&abroad);
-    pay_secretly(&layout, 10);
+    cluster.start(0, "--cold @abroad");
+    pay_secretly(&cluster, 10);
     office.await_trouble("do not list this node's object store");
-    assert_eq!(super::border::files(&abroad), [] as [std::path::PathBuf; 0]);
+    assert_eq!(files_below(&abroad), [] as [std::path::PathBuf; 0]);
     office.put(2, &listing(&abroad));
-    until("it uploads", || !super::border::files(&abroad).is_empty());
+    until("it uploads", || !files_below(&abroad).is_empty());
 }
 
 #[test]
 fn a_large_payment_waits_for_three_sites_while_a_small_one_does_not() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let (layout, folders, mut nodes) = three(base.path(), ["Chennai", "Pune", "Hyderabad"]);
-    let office = Office::open(
-        base.path(),
-        CLUSTER,
-        format!("--addresses {}", addresses_of(&layout)),
-    );
+    let (mut cluster, office) = three(["Chennai", "Pune", "Hyderabad"]);
     let rule = |sites: u8| {
         format!("[[rule]]\nname = 'large'\nwhen = {{ amount_above = 100 }}\nsites = {sites}\n")
     };
@@ -213,9 +146,9 @@ fn a_large_payment_waits_for_three_sites_while_a_small_one_does_not() {
     office.expect("rules put r.toml", 1, "name only 3");
     office.prepare(1, &rule(3));
     office.expect("rules put r.toml", 0, "exactly 3 sites");
-    nodes.truncate(2);
+    cluster.kill(2);
     let (mut payer, large) = (
-        client(&layout, 2),
+        cluster.client(2),
         Transfer::new(10, 1, 1).between(1, 2).with_amount(101),
     );
     create_transfers(&mut payer, &transfers(11, 1));
@@ -230,6 +163,6 @@ fn a_large_payment_waits_for_three_sites_while_a_small_one_does_not() {
     payer.set_patience(PATIENCE);
     create_transfers(&mut payer, &transfers(12, 1));
     office.await_trouble("demands copies at 3 sites and 2 are alive");
-    nodes.push(start(&folders[2], "Hyderabad", &[]));
+    cluster.start(2, "--location Hyderabad");
     create_transfers(&mut payer, &[large]);
 }

@@ -9,8 +9,8 @@ const NEW: &str = "cert new --domain bank.example --cluster 5 --nodes 1";
 
 /// Runs a command line, and returns everything that it printed and its exit code.
 fn said(base: &Path, line: &str) -> (String, Option<i32>) {
-    let (text, told, code) = outcome(base, &line.split(' ').collect::<Vec<_>>());
-    (text + &told, code)
+    let (code, text) = Shell::new(base).run(&format!("{line} --output json"));
+    (text, code)
 }
 
 #[track_caller]
@@ -64,7 +64,7 @@ fn a_list_or_a_revocation_does_not_pass_without_its_effect() {
     let base = base.path();
     assert_fails(base, "cert list .", "there is no cert.pem");
     certificates(base);
-    run(base, &["cert", "list"]);
+    Shell::new(base).json("cert list");
     let list = base.join("tls/authority/revoked.txt");
     assert_fails(
         base,
@@ -76,10 +76,10 @@ fn a_list_or_a_revocation_does_not_pass_without_its_effect() {
     assert_fails(base, "cert revoke tls/node-2", "line 1 is not");
     // The end of the last line is missing, as some editors leave it.
     fs::write(&list, "client/old 01").expect("it is ours");
-    run(base, &["cert", "revoke", "tls/node-2"]);
+    Shell::new(base).json("cert revoke tls/node-2");
     assert_fails(base, "cert list tls/node-2", "node/2 is revoked");
-    run(base, &["cert", "renew", "tls/node-2"]);
-    run(base, &["cert", "list"]);
+    Shell::new(base).json("cert renew tls/node-2");
+    Shell::new(base).json("cert list");
     fs::remove_file(base.join("tls/node-3/cert.pem")).expect("it is ours");
     assert_fails(base, "cert list", "node-3/cert.pem");
 }

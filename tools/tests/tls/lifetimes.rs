@@ -90,25 +90,20 @@ fn at_gateway(address: SocketAddr, tls: &Tls, client: u128) -> Wire<TcpStream> {
 }
 
 /// Runs a command with a node's certificate, in a folder whose authority of the clients has ended.
-fn assert_needs_no_authority_of_clients(base: &Path, issuer: &Root, command: &[&str]) {
+fn assert_needs_no_authority_of_clients(base: &Path, issuer: &Root, line: &str) {
     let local = base.join("tls/local");
     secret(&local, "node/1", (issuer, 3_600), &[issuer]);
     let ended = root_until("ended", 2000).pem();
     fs::write(local.join("clients.pem"), ended).expect("room");
-    run(base, &[command, &["--tls", "tls/local"]].concat());
+    Shell::new(base).json(&format!("{line} --tls tls/local"));
 }
 
 /// Starts a proxy with the certificate in `folder`, and registers a client through it.
 fn through_proxy(base: &Path, folder: &str, gateway: SocketAddr) -> (Ends, TcpStream) {
     let listen = free_address(1);
     let line = format!("proxy --to {gateway} --listen {listen} --tls {folder}");
-    let mut proxy = quorate(&line.split(' ').collect::<Vec<_>>());
-    let proxy = Ends(proxy.current_dir(base).spawn().expect("the binary runs"));
-    until("the proxy listens", || TcpStream::connect(listen).is_ok());
-    let mut caller = Caller::connect(listen, 9);
-    caller.envelope.cluster = CLUSTER.into();
-    caller.register();
-    let stream = caller.stream;
+    let proxy = Shell::new(base).spawn(&line);
+    let stream = caller_at(listen, CLUSTER, 9).stream;
     stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
     (proxy, stream)
 }
@@ -128,27 +123,25 @@ fn assert_answered_and_closed(mut wire: Wire<TcpStream>, is_writing: bool) {
 
 #[test]
 fn a_node_runs_from_a_secret_volume_and_ends_the_connections_that_lose_their_trust() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let base = base.path();
+    let mut cluster = Cluster::of(1).with_gateways().formatted();
+    let base = &cluster.folder().to_owned();
     let (kept, removed, hour) = (root("kept"), root("removed"), 3_600);
-    let (volume, dir) = (base.join("tls/node-1"), base.join("node"));
+    let volume = base.join("tls/node-1");
     secret(&volume, "node/1", (&kept, hour), &[&kept, &removed]);
-    let (core, gateway) = (free_address(1), free_address(1));
-    format(&dir, "1", &format!("1={core}"), &[]);
-    let flags = ["--awake-us=0", "--tigerbeetle", &gateway.to_string()];
-    let _node = start_one(base, &dir.display().to_string(), 1, "threads", &flags);
+    let (core, gateway) = (cluster.address(0), cluster.ports[0].gateway);
+    cluster.start(0, "--awake-us=0 --tls tls/node-1");
     let holder = |name: &str, signed: (&Root, u64)| {
         let folder = name.replace('/', "-");
         secret(&base.join("tls").join(&folder), name, signed, &[&kept]);
         tls(base, &folder)
     };
     holder("operator/a", (&kept, hour));
-    let status = format!("status --cluster {CLUSTER} --addresses {core} --tls tls/operator-a");
-    let status: Vec<&str> = status.split(' ').collect();
+    let status = format!("status --cluster {CLUSTER} --addresses {core}");
+    let line = format!("{status} --tls tls/operator-a");
     until("a certificate for an hour is healthy", || {
-        outcome(base, &status).2 == Some(0)
+        cluster.local().succeeds(&line)
     });
-    assert_needs_no_authority_of_clients(base, &kept, &status[..5]);
+    assert_needs_no_authority_of_clients(base, &kept, &status);
 
     let lasting = holder("client/lasting", (&kept, hour));
     let mut last_request = at_gateway(gateway, &lasting, 1);
@@ -199,36 +192,28 @@ fn a_node_runs_from_a_secret_volume_and_ends_the_connections_that_lose_their_tru
 
 #[test]
 fn the_certificate_of_a_removed_node_is_refused_after_a_restart_too() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let base = base.path();
-    certificates(base);
-    let [first, second] = [1, 1].map(free_address);
-    let dir = |node: usize| base.join(format!("node-{node}")).display().to_string();
-    format(Path::new(&dir(1)), "1", &format!("1={first}"), &[]);
-    let start = |node| start_one(base, &dir(node), node, "threads", &["--awake-us=0"]);
-    let order = |line: &str| {
-        let line = format!("{line} --cluster {CLUSTER} --tls tls/operator-admin");
-        run(base, &line.split(' ').collect::<Vec<_>>());
-    };
+    let (mut cluster, ref base) = start(Cluster::of(1).flags("--awake-us=0"));
+    let (first, second) = (cluster.address(0), cluster.add().expect("free ports"));
+    let shell = cluster
+        .local()
+        .with(&format!("--cluster {CLUSTER} --tls tls/operator-admin"));
     let (own, removed) = (tls(base, "node-1"), tls(base, "node-2"));
     let is_refused = || {
         let unknown = SessionError::ToldOff(Refusal::UnknownNode(2));
         matches!(at_core(first, &removed), Err(ClientError::Session(told)) if told == unknown)
     };
-    let mut founder = start(1);
     until("it listens", || at_core(first, &removed).is_ok());
-    order(&format!(
+    shell.json(&format!(
         "format --join {first} --address {second} --node 2 --data-dir node-2"
     ));
-    let joiner = start(2);
-    order(&format!(
+    cluster.start(1, "--tls tls/node-2");
+    shell.json(&format!(
         "members --add 2={second} --timeout 2m --at {first}"
     ));
-    order(&format!("members --remove 2 --timeout 2m --at {first}"));
+    shell.json(&format!("members --remove 2 --timeout 2m --at {first}"));
     until("it is refused", is_refused);
-    drop(joiner);
-    founder.kill();
-    let _founder = start(1);
+    cluster.kill_all();
+    cluster.start(0, "--tls tls/node-1");
     until("it is refused after the restart", is_refused);
     at_core(first, &own).expect("a member's certificate is accepted");
 }

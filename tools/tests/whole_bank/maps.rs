@@ -2,43 +2,33 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use engine::{Client, GroupId, Layout, NodeAddress};
+use engine::{Client, GroupId};
 use ledger::instruction::operation::RESERVE;
 use ledger::transaction::{Reserve, number};
 use zerocopy::IntoBytes;
 
 use super::*;
+use crate::processes::SetOnDrop;
 
 const JP: usize = 2;
 const NORTH: usize = 3;
 
-/// Sets a flag when it is dropped, so that a failed assertion ends the other threads of a scope.
-struct EndsLoad<'a>(&'a AtomicBool);
-
-impl Drop for EndsLoad<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 #[test]
 fn a_third_region_joins_two_under_load_without_a_restart_or_a_failed_request() {
-    let base = tempfile::tempdir().expect("a temporary folder");
     let plan = Plan {
         nodes: 3,
         groups: 2,
         patience: "20s",
     };
-    let mut bank = Bank::open_as(
+    let mut bank = Bank::open(
         plan,
-        base.path(),
         &[("de", 49), ("us", 1), ("jp", 81)],
         &[("north", 9001)],
     );
-    bank.write_map("live.toml", "jp", plan.patience);
+    bank.write("live.toml", &bank.map_without("jp", plan.patience));
     // The decision cluster must not know the new region's account from an earlier start.
-    bank.kill(NORTH, 0);
-    bank.format(NORTH, 0);
+    bank[NORTH].kill(0);
+    bank[NORTH].format(0);
     [DE, US, NORTH]
         .into_iter()
         .for_each(|at| bank.start(at, "live.toml"));
@@ -49,7 +39,7 @@ fn a_third_region_joins_two_under_load_without_a_restart_or_a_failed_request() {
 
     let (clients, is_done) = ([bank.client(DE), bank.client(US)], AtomicBool::new(false));
     let mut sent: Vec<Vec<Transfer>> = std::thread::scope(|scope| {
-        let (bank, is_done, ends_load) = (&bank, &is_done, EndsLoad(&is_done));
+        let (bank, is_done, ends_load) = (&bank, &is_done, SetOnDrop(&is_done));
         let load = |(from, mut client): (usize, crate::caller::Caller)| {
             let ids = ((from as u128 + 1) << 32..).take_while(|_| !is_done.load(Ordering::Relaxed));
             let payments = ids.map(move |id| bank.payment(id, from, &[1 - from], 1));
@@ -60,9 +50,9 @@ fn a_third_region_joins_two_under_load_without_a_restart_or_a_failed_request() {
             })
         };
         let loads = Vec::from_iter(clients.into_iter().enumerate().map(load));
-        bank.write_map("live.toml", "", plan.patience);
+        bank.write("live.toml", &bank.map_without("", plan.patience));
         until("all nodes have the new map", || {
-            let view = bank.document(JP, &["status", "--bank"]);
+            let view = bank.document(JP, "status --bank");
             view["same_map"] == true
         });
         assert_eq!(
@@ -101,8 +91,7 @@ fn reserve_for(bank: &Bank, decider: u64) {
         ..Reserve::default()
     };
     let event = Transfer::new(5, bank.regions[DE].ledger(), 1).between(PAYER, PAYER + 1);
-    let address = bank.regions[DE].nodes[0].listen;
-    let layout = Layout::new(49, vec![NodeAddress { id: 1, address }], 1, 1);
+    let layout = bank[DE].layout();
     let body = [head.as_bytes(), event.as_bytes()].concat();
     Client::new(layout, 1)
         .request(GroupId(0), RESERVE, body)
@@ -148,26 +137,20 @@ fn harmful_changes(map: &str, own_port: &str) -> [(String, &'static str); 7] {
 
 #[test]
 fn a_node_keeps_its_map_if_the_new_one_would_do_harm_and_reports_one_that_differs() {
-    let base = tempfile::tempdir().expect("a temporary folder");
     let plan = Plan {
         patience: "10m",
         ..Plan::SMALL
     };
-    let mut bank = Bank::open_as(
-        plan,
-        base.path(),
-        &[("de", 49), ("us", 1)],
-        &[("north", 9001)],
-    );
-    let (map, file) = (bank.map(), base.path().join("de.toml"));
-    std::fs::write(&file, &map).expect("writable");
+    let mut bank = Bank::open(plan, &[("de", 49), ("us", 1)], &[("north", 9001)]);
+    let map = bank.map();
+    bank.write("de.toml", &map);
     bank.start(DE, "de.toml");
     until_healthy(&bank);
     reserve_for(&bank, 9001);
-    let own_port = bank.regions[DE].nodes[0].peering.to_string();
+    let own_port = bank[DE].ports[0].peering.to_string();
     let mut client = bank.client(DE);
     for (id, (new, cause)) in (1..).zip(harmful_changes(&map, &own_port)) {
-        std::fs::write(&file, new).expect("writable");
+        bank.write("de.toml", &new);
         until(cause, || {
             trouble(&bank, DE, "map_not_taken").is_some_and(|text| text.contains(cause))
         });
@@ -176,13 +159,13 @@ fn a_node_keeps_its_map_if_the_new_one_would_do_harm_and_reports_one_that_differ
             [CREATED; 2]
         );
     }
-    let view = bank.document(US, &["status", "--bank"]);
+    let view = bank.document(US, "status --bank");
     assert!(
         view["regions"][DE]["nodes"][0]["open_payments"].as_u64() >= Some(1),
         "{view}"
     );
 
-    std::fs::write(&file, format!("rate = 5000\n{map}")).expect("writable");
+    bank.write("de.toml", &format!("rate = 5000\n{map}"));
     until("the other region sees the difference", || {
         trouble(&bank, US, "map_differs").as_deref()
             == Some("nodes of de have another map of regions")

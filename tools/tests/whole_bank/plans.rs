@@ -90,13 +90,11 @@ fn a_plan_is_run_by_the_benchmark() {
 
 #[test]
 fn a_running_bank_is_planned_within_its_map() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let mut bank = Bank::open_as(
+    let mut bank = Bank::open(
         Plan {
             nodes: 3,
             ..Plan::SMALL
         },
-        base.path(),
         &[("de", 49), ("us", 1)],
         &[],
     );
@@ -112,15 +110,13 @@ fn a_running_bank_is_planned_within_its_map() {
             "cluster = 1\n",
             "cluster = 1\nsites = ['Boston', 'Albany', 'Dallas']\n",
         );
-    let file = base.path().join("bank.toml");
-    std::fs::write(&file, map + &sections.concat()).expect("writable");
-    for (node, (site, ..)) in bank.regions[DE].nodes.iter_mut().zip(SITES) {
-        node.more_flags = vec![format!("--location={site}")];
+    let file = bank.path(MAP);
+    bank.write(MAP, &(map + &sections.concat()));
+    for (flags, (site, ..)) in bank.regions[DE].more_flags.iter_mut().zip(SITES) {
+        *flags = format!("--location={site}");
     }
-    bank.regions[US].nodes[0].more_flags = vec!["--location=Dallas".to_owned()];
-    [DE, US]
-        .into_iter()
-        .for_each(|at| bank.start(at, "bank.toml"));
+    bank.regions[US].more_flags[0] = "--location=Dallas".into();
+    [DE, US].into_iter().for_each(|at| bank.start(at, MAP));
     assert_eq!(
         until_healthy(&bank)["regions"][US]["coordinates"],
         json!([32.8, -96.8])

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use engine::clock::SystemClock;
 use engine::tls::Tls;
-use engine::{Client, GroupId, Layout, NodeAddress};
+use engine::{Client, GroupId};
 use ledger::transfer::Transfer;
 use net::checksum::crc;
 use net::client::{ClientConnection, ClientOptions};
@@ -17,7 +17,7 @@ use transaction::sequence::Sequence;
 use transaction::{Ask, address, numbers};
 
 use crate::processes::{PATIENCE, until};
-use crate::regions::bank::Bank;
+use crate::regions::bank::{Bank, MAP, Plan};
 use crate::whole_bank::{DE, US, until_healthy};
 
 const NORTH: u64 = address::of(9001, 0);
@@ -102,9 +102,8 @@ impl Coordinator {
 
 #[test]
 fn the_payee_votes_at_the_decision_cluster_also_after_that_has_restarted() {
-    let base = tempfile::tempdir().expect("a temporary folder");
-    let mut bank = Bank::open(base.path(), &[("de", 49), ("us", 1)], &[("north", 9001)]);
-    let tls = Tls::open(&base.path().join("bank/region-de")).expect("the region's certificate");
+    let mut bank = Bank::open(Plan::SMALL, &[("de", 49), ("us", 1)], &[("north", 9001)]);
+    let tls = Tls::open(&bank.files.certificate("de")).expect("the region's certificate");
     let (mut sent, mut id) = (Vec::new(), 0);
     for _ in 0..2 {
         until_healthy(&bank);
@@ -112,22 +111,21 @@ fn the_payee_votes_at_the_decision_cluster_also_after_that_has_restarted() {
             let region = &bank.regions[at];
             let options = ClientOptions {
                 clock: || SystemClock.now().0,
-                ..ClientOptions::new(region.cluster)
+                ..ClientOptions::new(region.id())
             };
             let port = ClientConnection::connect_secured(
-                region.nodes[0].peering,
+                bank[at].ports[0].peering,
                 options,
                 tls.credentials(),
             );
-            Some((region.cluster as u32, port.ok()?))
+            Some((region.id() as u32, port.ok()?))
         };
         let mut ports = None;
         until("the ports are open", || {
             ports = [US, 2].into_iter().map(connect).collect();
             ports.is_some()
         });
-        let address = bank.regions[DE].nodes[0].listen;
-        let layout = Layout::new(49, vec![NodeAddress { id: 1, address }], 1, 1);
+        let layout = bank[DE].layout();
         let home = Client::new(layout, u128::from(id) + 1);
         let mut coordinator = Coordinator {
             home,
@@ -140,10 +138,10 @@ fn the_payee_votes_at_the_decision_cluster_also_after_that_has_restarted() {
             coordinator.pay(&sent[sent.len() - 1]) == 1
         });
         id = coordinator.id;
-        bank.start(2, "bank.toml");
+        bank.start(2, MAP);
     }
     assert_eq!(bank.check(&sent), sent.len());
     until("the node has a route", || {
-        bank.document(DE, &["status", "--bank"])["routes"]["us"]["decider"] == "north"
+        bank.document(DE, "status --bank")["routes"]["us"]["decider"] == "north"
     });
 }

@@ -1,0 +1,146 @@
+//! Runs `quorate` commands that are written as one line, and checks their results.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+
+use serde_json::Value;
+
+use crate::processes::{Ends, eventually, outcome, output_of, quorate};
+
+/// Splits a line at its spaces. A word such as `@store` becomes the address of the object store in
+/// that subfolder of `base`.
+pub(crate) fn words(base: &Path, line: &str) -> Vec<String> {
+    let expand = |word: &str| match word.strip_prefix('@') {
+        Some(name) => format!("file://{}", base.join(name).display()),
+        None => word.to_owned(),
+    };
+    line.split_whitespace().map(expand).collect()
+}
+
+/// Runs commands in one folder, each with the same further flags and environment variables.
+#[derive(Clone)]
+pub(crate) struct Shell {
+    pub(crate) base: PathBuf,
+    pub(crate) flags: String,
+    pub(crate) variables: &'static [(&'static str, &'static str)],
+}
+
+impl Shell {
+    pub(crate) fn new(base: &Path) -> Self {
+        Self {
+            base: base.to_owned(),
+            flags: String::new(),
+            variables: &[],
+        }
+    }
+
+    /// Returns a shell with these flags instead.
+    pub(crate) fn with(&self, flags: &str) -> Self {
+        Self {
+            flags: flags.to_owned(),
+            ..self.clone()
+        }
+    }
+
+    pub(crate) fn command(&self, line: &str) -> Command {
+        let mut command = quorate(&[]);
+        command.args(words(&self.base, &format!("{line} {}", self.flags)));
+        command.envs(self.variables.iter().copied());
+        command.current_dir(&self.base);
+        command
+    }
+
+    /// Starts a command in the background.
+    pub(crate) fn spawn(&self, line: &str) -> Ends {
+        Ends(self.command(line).spawn().expect("the binary runs"))
+    }
+
+    pub(crate) fn output(&self, line: &str) -> Output {
+        output_of(&mut self.command(line))
+    }
+
+    /// Runs a command, and returns its exit code and all that it has printed.
+    pub(crate) fn run(&self, line: &str) -> (Option<i32>, String) {
+        outcome(&mut self.command(line))
+    }
+
+    pub(crate) fn succeeds(&self, line: &str) -> bool {
+        self.output(line).status.success()
+    }
+
+    /// Runs a command that must end with this code and print all of `parts`. Returns all that it has
+    /// printed.
+    #[track_caller]
+    pub(crate) fn ends(&self, line: &str, code: i32, parts: &[&str]) -> String {
+        let (found, said) = self.run(line);
+        let is_expected = found == Some(code) && parts.iter().all(|part| said.contains(part));
+        assert!(is_expected, "{line}: {found:?}, {parts:?}\n{said}");
+        said
+    }
+
+    /// Runs a command that must fail with all of `parts` on standard error, and returns that text.
+    #[track_caller]
+    pub(crate) fn refused(&self, line: &str, parts: &[&str]) -> String {
+        let output = self.output(line);
+        let said = String::from_utf8_lossy(&output.stderr).into_owned();
+        let has_all = parts.iter().all(|part| said.contains(part));
+        assert!(!output.status.success() && has_all, "{line}\n{said}");
+        said
+    }
+
+    /// Runs a command that must succeed, and returns its standard output.
+    #[track_caller]
+    pub(crate) fn text(&self, line: &str) -> String {
+        let output = self.output(line);
+        let [text, log] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+        assert!(output.status.success(), "{line}\n{text}{log}");
+        text.into_owned()
+    }
+
+    /// Runs a command that must succeed, and returns its JSON document.
+    #[track_caller]
+    pub(crate) fn json(&self, line: &str) -> Value {
+        serde_json::from_str(&self.text(&format!("{line} --output json"))).expect("it is JSON")
+    }
+
+    /// Runs a command that may fail. Returns whether it has succeeded, and its JSON document, which
+    /// is null if there is none.
+    pub(crate) fn report(&self, line: &str) -> (bool, Value) {
+        let output = self.output(&format!("{line} --output json"));
+        let document = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        (output.status.success(), document)
+    }
+
+    /// Returns the JSON document of a command that may fail, or null if there is none.
+    pub(crate) fn document(&self, line: &str) -> Value {
+        self.report(line).1
+    }
+
+    /// Repeats a command until its success and its document meet a condition. Returns that document.
+    #[track_caller]
+    pub(crate) fn until(&self, line: &str, is_so: impl Fn(bool, &Value) -> bool) -> Value {
+        eventually(|| match self.report(line) {
+            (has_succeeded, document) if is_so(has_succeeded, &document) => Ok(document),
+            (_, document) => Err(format!("{line}: {document}")),
+        })
+    }
+
+    /// Waits until `quorate status` meets a condition, and returns that status.
+    #[track_caller]
+    pub(crate) fn status_when(&self, is_so: impl Fn(&Value) -> bool) -> Value {
+        self.until("status", |_, status| is_so(status))
+    }
+
+    /// Waits until `quorate status` calls the cluster healthy.
+    #[track_caller]
+    pub(crate) fn await_health(&self) {
+        self.status_when(|status| status["healthy"] == true);
+    }
+}
+
+/// Finds a trouble of this kind in a status, whose text contains `part`.
+pub(crate) fn trouble<'a>(status: &'a Value, kind: &str, part: &str) -> Option<&'a Value> {
+    let has_part = |one: &Value| one["text"].as_str().is_some_and(|text| text.contains(part));
+    let mut troubles = status["troubles"].as_array()?.iter();
+    troubles.find(|one| one["what"] == kind && has_part(one))
+}
