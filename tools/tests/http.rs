@@ -160,7 +160,7 @@ fn a_timeout_says_that_the_outcome_is_unknown_and_a_repetition_pays_nothing_twic
 
 #[test]
 fn mistakes_and_web_pages_are_refused_with_their_cause_and_change_nothing() {
-    let (cluster, mut http) = alone("");
+    let (_cluster, mut http) = alone("");
     open_accounts(&mut http);
     let (pay, valid) = (
         "POST /v1/transfers",

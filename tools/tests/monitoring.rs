@@ -20,7 +20,6 @@ use engine::Client;
 use serde_json::Value;
 
 use crate::cluster::{Cluster, Log};
-use crate::operator::format;
 use crate::ports::free_address;
 use crate::processes::{
     self, CLUSTER, Ends, PATIENCE, create_transfers, eventually, large_transfers, quorate,

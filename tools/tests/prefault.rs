@@ -6,7 +6,6 @@ use std::fs;
 use bench::options::Io;
 
 use crate::cluster::{Cluster, Node};
-use crate::operator::format;
 use crate::processes::{create_accounts, create_transfers, quorate, transfers, until};
 
 /// The most anonymous memory that an empty, idle node may use, in bytes.

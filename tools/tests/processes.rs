@@ -17,8 +17,6 @@ use net::inspect::{InspectHead, Topic};
 use serde_json::Value;
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::operator::format;
-
 pub(crate) const CLUSTER: u64 = 5;
 
 pub(crate) fn quorate(arguments: &[&str]) -> Command {

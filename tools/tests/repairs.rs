@@ -10,7 +10,7 @@ use engine::ledger_client::LedgerClient;
 
 use crate::cluster::{Cluster, Node};
 use crate::ports::free_address;
-use crate::processes::{CLUSTER, PATIENCE, client, copy, create_accounts, transfers, until};
+use crate::processes::{CLUSTER, PATIENCE, copy, create_accounts, transfers, until};
 use crate::shell::trouble;
 
 /// Waits until these nodes report a trouble with this name and these words, and returns its remedy.

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::cluster::Cluster;
-use crate::operator::format;
 use crate::processes::{
     create_accounts, create_transfers, credits, files_below, large_transfers, limited, until,
     wrapped,

@@ -22,7 +22,6 @@ use serde_json::Value;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::cluster::{Cluster, Log, Node};
-use crate::operator::format;
 use crate::ports::free_nodes;
 use crate::processes::{
     CLUSTER, client, copy, create_accounts, create_transfers, credits, files_below, transfers,

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::cluster::Node;
 use crate::ports::free_address;
-use crate::processes::{PATIENCE, quorate, signal, until};
+use crate::processes::{PATIENCE, limited, quorate, signal, until};
 
 /// A cluster number that uses all 128 bits, like the random ones that TigerBeetle suggests.
 const CLUSTER: u128 = 0x9f3c_5d11_02ab_4e77_8c60_19fe_d2b4_7a35;

@@ -15,7 +15,6 @@ use serde_json::Value;
 
 use super::{fill, json, quorate};
 use crate::cluster::Cluster;
-use crate::operator::format;
 use crate::processes::{
     CLUSTER, create_accounts, create_transfers, large_transfers, transfers, until,
 };

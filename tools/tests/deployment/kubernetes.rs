@@ -11,8 +11,7 @@ use std::process::{Command, Stdio};
 use engine::{Account, LedgerClient};
 use serde_json::Value;
 
-use super::run;
-use crate::processes::{Ends, PATIENCE, quorate, transfers, until};
+use crate::processes::{Ends, PATIENCE, outcome, quorate, transfers, until};
 
 const EXAMPLE: &str = include_str!("../../packaging/kubernetes.yaml");
 /// The variable that gives the folder of the test to its run inside the namespaces.
@@ -53,7 +52,8 @@ fn the_example_grows_to_four_pods_and_everybody_follows_them_to_new_addresses() 
         std::env::current_exe().expect("a path"),
         std::thread::current(),
     );
-    let (code, said) = run(isolated(&program).args(["--exact", thread.name().expect("a test")]));
+    let (code, said) =
+        outcome(isolated(&program).args(["--exact", thread.name().expect("a test")]));
     assert!(code == Some(0) && said.contains("1 passed"), "{said}");
 }
 
@@ -133,7 +133,7 @@ impl Pods {
 
     /// Runs a command as `kubectl exec` would in a pod, where the settings file is the default one.
     fn exec(&self, pod: usize, arguments: &[&str]) -> (Option<i32>, String) {
-        run(quorate(arguments).env("QUORATE_CONFIG", self.settings(pod)))
+        outcome(quorate(arguments).env("QUORATE_CONFIG", self.settings(pod)))
     }
 
     /// Checks that the fourth pod's settings are enough for commands, also after stopping that pod.
@@ -145,7 +145,7 @@ impl Pods {
             &["balance", "1"],
             &["members"],
         ] {
-            let (code, said) = run(quorate(command).arg("--config").arg(self.settings(3)));
+            let (code, said) = outcome(quorate(command).arg("--config").arg(self.settings(3)));
             assert_eq!(code, Some(0), "{command:?}: {said}");
         }
         pods.truncate(3);

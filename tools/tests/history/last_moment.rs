@@ -9,7 +9,6 @@ use ledger::instruction::operation;
 use zerocopy::IntoBytes;
 
 use crate::cluster::Cluster;
-use crate::operator::format;
 use crate::processes::{create_accounts, create_transfers, credits, transfers, until};
 
 /// Starts nodes with two groups and two accounts, which make no moment by themselves after the first.

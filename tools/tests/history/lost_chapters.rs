@@ -8,7 +8,6 @@ use ledger::instruction::operation;
 use zerocopy::IntoBytes;
 
 use crate::cluster::Cluster;
-use crate::operator::format;
 use crate::ports::free_address;
 use crate::processes::{create_accounts, create_transfers, transfers, until};
 

@@ -66,7 +66,7 @@ fn import_twins(http: &mut Http) {
 
 #[test]
 fn the_pages_of_every_list_have_each_row_once_although_groups_share_timestamps() {
-    let (cluster, mut http) = alone("");
+    let (_cluster, mut http) = alone("");
     import_twins(&mut http);
     let range = format!(
         "timestamp_min={}&timestamp_max={}",
@@ -107,7 +107,7 @@ fn the_pages_of_every_list_have_each_row_once_although_groups_share_timestamps()
 
 #[test]
 fn an_implausible_value_is_refused_and_null_is_no_value() {
-    let (cluster, mut http) = alone("");
+    let (_cluster, mut http) = alone("");
     open_accounts(&mut http);
     let with = |name: &str, value: Value| {
         let mut event = transfer(10, (1, 2), 5, 1);

@@ -43,7 +43,7 @@ fn open() -> Bank {
         "--cluster {CLUSTER} --addresses {} --tls tls/operator-admin",
         bank.address()
     );
-    Office::open(bank.base.path(), CLUSTER, flags).put(1, RULES);
+    Office::open(Shell::new(bank.base.path()).with(&flags), CLUSTER).put(1, RULES);
     let (client, flags) = (
         bank.client("client-wide"),
         AccountFlags::HISTORY | AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS,
@@ -303,7 +303,8 @@ fn no_operation_through_the_proxy_and_the_gateway_reaches_a_forbidden_ledger() {
 fn a_client_exports_within_the_residency_although_it_may_not_read_the_rules() {
     let bank = open();
     let flags = format!("--addresses {} --tls tls/", bank.address());
-    let office = Office::open(bank.base.path(), CLUSTER, format!("{flags}client-wide"));
+    let shell = Shell::new(bank.base.path()).with(&format!("{flags}client-wide"));
+    let office = Office::open(shell, CLUSTER);
     office.expect(
         "export --to lake --location Virginia",
         1,

@@ -7,7 +7,6 @@ use super::Office;
 use super::border::has_bytes;
 use super::places::pay_secretly;
 use crate::cluster::Cluster;
-use crate::operator::format;
 use crate::processes::{create_accounts, quorate};
 
 #[test]

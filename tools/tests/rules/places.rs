@@ -10,7 +10,6 @@ use zerocopy::IntoBytes;
 use super::Office;
 use super::border::has_bytes;
 use crate::cluster::Cluster;
-use crate::operator::format;
 use crate::processes::{
     CLUSTER, PATIENCE, create_accounts, create_transfers, files_below, large_transfers, transfers,
     until,

@@ -18,7 +18,6 @@ use net::tls::stream::Wire;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType};
 
 use super::*;
-use crate::operator::format;
 use crate::processes::PATIENCE;
 
 type Root = CertifiedIssuer<'static, KeyPair>;
