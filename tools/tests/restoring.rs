@@ -177,11 +177,7 @@ fn restored_nodes_form_a_cluster_that_refuses_other_histories_and_takes_new_disk
         start(dir).log.says("not restored to the same time");
     }
     create_transfers(&mut new, &transfers(11, 10));
-    assert_eq!(
-        credits(&mut new),
-        20,
-        "the lost transfers can be sent again"
-    );
+    assert_eq!(credits(&mut new), 20, "lost ones can be sent again");
 
     let changes = format!("changes --addresses {first}");
     site.refused(&format!("{changes} --cluster {CLUSTER}"), &["E4"]);
@@ -203,10 +199,7 @@ fn restored_nodes_form_a_cluster_that_refuses_other_histories_and_takes_new_disk
     ));
     drop((one, two));
     // Only the replaced disk and the new member are left.
-    nodes[1] = NodeAddress {
-        id: 4,
-        address: spare,
-    };
+    (nodes[1].id, nodes[1].address) = (4, spare);
     assert_eq!(credits(&mut client(&Layout::new(NEW, nodes, 2, 2), 2)), 20);
     assert_eq!(site.files("store"), stored);
 }
@@ -431,14 +424,9 @@ fn an_encrypted_standby_outlives_kills_and_outages_and_takes_over_with_or_withou
     assert_eq!(kept, fetched);
 
     site.refused("start --data-dir running", &["--keys"]);
-    assert_eq!(
-        site.paid_in("running", &nodes, &format!("--keys {keys}")),
-        70_010
-    );
-    assert_eq!(
-        site.paid_in("alone", &nodes, &format!("--keys {keys}")),
-        70_000
-    );
+    let flags = format!("--keys {keys}");
+    assert_eq!(site.paid_in("running", &nodes, &flags), 70_010);
+    assert_eq!(site.paid_in("alone", &nodes, &flags), 70_000);
 }
 
 #[test]
