@@ -1,10 +1,9 @@
 //! Loads a cluster as applications do: through the ledger client, or through TigerBeetle's protocol.
 //!
 //! ```text
-//! mix       the accounts and the requests of the workloads
-//! session   one way to the cluster, in either protocol
-//! sender    the loop of one session during the load
-//! books     opens the accounts before the load, and verifies everything after it
+//! mix           the accounts and the requests of the workloads
+//! sender        one request of a session, and the reads that go with it
+//! verification  opens the accounts before the load, and audits everything after it
 //! ```
 //!
 //! - Every session is a thread with one request in flight. In an open loop, whichever session is free
@@ -13,36 +12,34 @@
 //!   in use, and several machines may load it at once.
 //! - Every transfer must be created. A refusal ends the run with an error.
 
-mod books;
 mod mix;
 mod sender;
-mod session;
+mod verification;
 
 use std::net::SocketAddr;
-use std::sync::Mutex;
-use std::sync::atomic::AtomicU64;
 
 use engine::LedgerClient;
 use engine::addresses::place::Place;
 use engine::client::discovery::Discovery;
 use engine::clock::SystemClock;
+use net::tigerbeetle::client::{self, Client};
 
 use self::mix::{Mix, Stream};
 use self::sender::Sender;
-use self::session::Session;
 use crate::across::Atomicity;
 use crate::assemble::Measured;
 use crate::clock::Clock;
+use crate::driver::Driver;
+use crate::driver::session::{Session, failed};
 use crate::error::BenchError;
 use crate::host;
 use crate::options::{BATCH_MAX, Options, in_range};
-use crate::payments::failed;
-use crate::ports::free_addresses;
 use crate::progress::Progress;
 use crate::schedule::Schedule;
 use crate::setup::{Observers, Sight, Watch, await_memory, wait_for_leaders};
 use crate::supervisor::{Supervisor, Worker};
 use crate::target::{Node, Target};
+use crate::testbed::free_addresses;
 
 /// The first ledger of a run, unless the user names another.
 pub const FIRST_LEDGER: u32 = 900_000;
@@ -94,7 +91,7 @@ impl Existing {
                     cores: 0,
                     groups: 0,
                 };
-                Ok((target, Session::at_gateways(*cluster, &addresses, options)?))
+                Ok((target, at_gateways(*cluster, &addresses, options)?))
             }
         }
     }
@@ -179,7 +176,7 @@ pub(crate) fn measure_own(
     wait_for_leaders(&mut observers, clock, options.start_limit, progress, watch)?;
     await_memory(&target, progress, watch)?;
     let sessions = match load.uses_gateways {
-        true => Session::at_gateways(target.cluster, gateways, options)?,
+        true => at_gateways(target.cluster, gateways, options)?,
         false => native(options, || LedgerClient::new(target.layout()))?,
     };
     measure(load, supervisor, sessions, &mut observers, progress, watch)
@@ -241,10 +238,27 @@ fn native(
         .collect())
 }
 
+/// Registers `options.clients` sessions at these gateways.
+fn at_gateways(
+    cluster: u64,
+    gateways: &[SocketAddr],
+    options: &Options,
+) -> Result<Vec<Session>, BenchError> {
+    let register = |number: u32| {
+        let id = u128::from(crate::workload::mix(SystemClock.wall())) << 64
+            | u128::from(std::process::id()) << 32
+            | u128::from(number);
+        let mut client = client::Options::new(cluster.into(), id, || SystemClock.now().0);
+        client.timeout = options.settle_limit;
+        Ok(Client::connect(gateways, client)?.into())
+    };
+    (0..options.clients).map(register).collect()
+}
+
 fn measure(
     load: &ClientLoad,
     supervisor: Supervisor,
-    mut sessions: Vec<Session>,
+    sessions: Vec<Session>,
     observers: &mut Observers,
     progress: &mut dyn Progress,
     watch: Watch,
@@ -268,34 +282,33 @@ fn measure(
         groups,
         clock.started_unix_ms() << 16 | chance >> 48,
     )?;
-    books::open(&mut sessions[0], mix, progress)?;
+    verification::open(&sessions[0], mix, progress)?;
     let (seed, batch) = (options.seed ^ chance, f64::from(options.batch));
     let schedule = |rate| Schedule::new(seed, 0, 1, options.arrival, rate / batch);
-    let (schedule, requests) = (
-        options.rate.map(schedule).map(Mutex::new),
-        AtomicU64::new(0),
-    );
+    let driver = &Driver::new(clock, options.rate.map(schedule));
     let mut sent = vec![Vec::new(); sessions.len()];
     let mut workers: Vec<Worker> = Vec::new();
-    for (number, (session, sent)) in sessions.iter_mut().zip(&mut sent).enumerate() {
-        let (schedule, requests, stream) = (schedule.as_ref(), &requests, Stream::new(mix, number));
+    for (number, (session, sent)) in sessions.iter().zip(&mut sent).enumerate() {
         let sender = Sender {
             session,
-            stream,
-            schedule,
-            requests,
+            stream: Stream::new(mix, number),
             sent,
             clock,
         };
         workers.push(Box::new(|signals, gate| {
-            sender.run(gate.pass()?, options.hlog.is_some(), signals)
+            sender.run(
+                driver.clone(),
+                gate.pass()?,
+                options.hlog.is_some(),
+                signals,
+            )
         }));
     }
     let mut loaded = supervisor.run(workers, observers, progress, watch)?;
     // One session's gaps say nothing about a schedule that all sessions share.
     loaded.tally.gaps.clear();
     Ok(Measured {
-        correctness: books::verify(&mut sessions, mix, &sent, clock, progress)?,
+        correctness: verification::verify(&sessions, mix, &sent, clock, progress)?,
         loaded,
         chains: Atomicity::default(),
         clock,

@@ -6,16 +6,15 @@
 use crate::access::{Access, Certify, Keys};
 use crate::error::BenchError;
 use crate::host::Disk;
-use crate::launcher::Nodes;
 use crate::options::Options;
 use crate::progress::Phase;
 use crate::target::Target;
-use std::net::TcpListener;
+use crate::testbed;
 
 /// Replicas that run as processes on this machine.
 #[derive(Debug)]
 pub struct Cluster {
-    nodes: Nodes,
+    nodes: testbed::Cluster,
     /// A copy of the nodes' addresses, which can be borrowed while the processes are checked.
     target: Target,
     keys: Option<Keys>,
@@ -36,20 +35,15 @@ impl Cluster {
         certify: Option<Certify>,
         flags: &[String],
     ) -> Result<Self, BenchError> {
-        let mut nodes = Nodes::new(options, cluster)?;
+        let mut nodes = testbed::Cluster::new(options, cluster)?;
         let disk = Disk::under(nodes.folder())?;
         let tls = nodes.folder().join("tls");
         let keys = certify.map(|certify| Keys::new(certify, tls, cluster, options.replicas));
         let keys = keys.transpose()?;
-        // Formatting can take seconds, during which another run must not take the ports.
-        let ports = (0..nodes.count()).flat_map(|node| (0..options.cores).map(move |n| (node, n)));
-        let bind = |(node, core)| TcpListener::bind(nodes.target.address(node, core));
-        let reserved: Vec<_> = ports.map(bind).collect();
-        (0..nodes.count()).try_for_each(|node| nodes.format(node, &[]))?;
-        drop(reserved);
+        nodes.flags.clone_from(&options.start_flags);
+        nodes.format_all(&[])?;
         for node in 0..nodes.count() {
-            let mut all = options.start_flags.clone();
-            all.extend(flags.get(node).cloned());
+            let mut all = Vec::from_iter(flags.get(node).cloned());
             if let Some(keys) = &keys {
                 all.push(format!("--tls={}", keys.of_node(nodes.id(node)).display()));
             }
@@ -69,7 +63,7 @@ impl Cluster {
     }
 
     /// Returns the addresses with their certificates, and the processes, as separate borrows.
-    pub(crate) fn split(&mut self) -> (Access<'_>, &mut Nodes) {
+    pub(crate) fn split(&mut self) -> (Access<'_>, &mut testbed::Cluster) {
         let access = Access {
             target: &self.target,
             keys: self.keys.as_ref(),

@@ -14,14 +14,16 @@ mod proof;
 
 use crate::backup_age::Watcher;
 use crate::clock::{Clock, nanos};
-use crate::drill::load::{Load, Script, Sent};
+use crate::drill::load::Load;
 use crate::drill::page::{DrillReport, Restored, Targets};
+use crate::driver::history::Record;
+use crate::driver::script::Script;
 use crate::error::BenchError;
 use crate::faults::dice::Dice;
-use crate::launcher::{Nodes, unique_cluster};
 use crate::options::Options;
 use crate::roll::fleet::Fleet;
 use crate::store::Store;
+use crate::testbed::{Cluster, unique_cluster};
 use cold::location::Location;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -56,7 +58,7 @@ pub fn erase(
     let next_store = Store::new(place, options.data_dir.as_deref(), cluster)?;
     let cold = [format!("--cold={}", next_store.address())];
     let restored = drill.restore(options, cluster, None, &cold, &sent)?;
-    let timestamps = sent.iter().filter_map(Sent::timestamp);
+    let timestamps = sent.iter().filter_map(|one| one.outcome.timestamp());
     let oldest_lost = timestamps.filter(|first| *first > restored.time).min();
     let lost_ns = oldest_lost.map_or(0, |first| killed.saturating_sub(first));
     report.count(&drill.script, &sent);
@@ -85,7 +87,11 @@ pub fn travel(
         report.events = events;
         report.count(&drill.script, &sent);
         report.faults = proof::settle_doubts(fleet, &drill.script, &mut sent)?;
-        let last = sent.iter().filter_map(Sent::timestamp).max().unwrap_or(0);
+        let last = sent
+            .iter()
+            .filter_map(|one| one.outcome.timestamp())
+            .max()
+            .unwrap_or(0);
         drill.await_backup(fleet, last.saturating_sub(drill.clock.unix_ns(0)))?;
         Ok((report, sent))
     })?;
@@ -108,12 +114,12 @@ pub fn travel(
 
 /// Draws a time of the load. A uniform draw would hardly ever fall within a request, so three of
 /// four draws aim there.
-fn choose_time(script: &Script, sent: &[Sent], nth: u32, dice: &mut Dice) -> Option<u64> {
+fn choose_time(script: &Script, sent: &[Record], nth: u32, dice: &mut Dice) -> Option<u64> {
     let mut draw = |is_chain: bool| {
         let of_kind = sent
             .iter()
             .filter(|one| script.is_chain(one.number) == is_chain);
-        let times: Vec<u64> = of_kind.filter_map(Sent::timestamp).collect();
+        let times: Vec<u64> = of_kind.filter_map(|one| one.outcome.timestamp()).collect();
         (!times.is_empty()).then(|| dice.one_of(&times))
     };
     match nth % 4 {
@@ -141,6 +147,8 @@ fn explained<'a, T>(
 struct Drill<'a> {
     options: &'a Options,
     script: Script,
+    /// The transfers that are offered per second.
+    rate: f64,
     /// The id of the cluster under load. The restored clusters get the following ids.
     cluster: u64,
     watcher: Watcher,
@@ -172,7 +180,8 @@ impl<'a> Drill<'a> {
         }
         Ok(Self {
             options,
-            script: Script::new(options, options.rate.unwrap_or(RATE)),
+            script: Script::new(options, options.across),
+            rate: options.rate.unwrap_or(RATE),
             cluster,
             watcher: Watcher::start(&store, clock)?,
             store,
@@ -183,36 +192,37 @@ impl<'a> Drill<'a> {
 
     /// Formats and starts the cluster that gets the load.
     fn found(&self) -> Result<Fleet<'a>, BenchError> {
-        let mut nodes = Nodes::new(self.options, self.cluster)?;
-        (0..nodes.count()).try_for_each(|node| nodes.format(node, &[]))?;
-        (0..nodes.count()).try_for_each(|node| self.start(&mut nodes, node))?;
-        Ok(Fleet::of(nodes, self.options, self.clock, self.stopped))
-    }
-
-    fn start(&self, nodes: &mut Nodes, node: usize) -> Result<(), BenchError> {
-        let mut flags = self.options.start_flags.clone();
-        flags.push(format!("--cold={}", self.store.address()));
-        nodes.start_as(nodes.command(), node, &flags)
+        let mut nodes = Cluster::new(self.options, self.cluster)?;
+        nodes.flags.clone_from(&self.options.start_flags);
+        nodes.flags.push(format!("--cold={}", self.store.address()));
+        nodes.format_all(&[])?;
+        nodes.start_all(&[])?;
+        Ok(Fleet::of(nodes, self.clock, self.stopped))
     }
 
     /// Creates the accounts, waits until the backup has them, and starts the load.
     fn begin(&self, fleet: &mut Fleet) -> Result<Load, BenchError> {
         fleet.await_all()?;
-        let created = self.script.open_accounts(fleet)?;
+        let created = load::open_accounts(fleet, &self.script)?;
         self.await_backup(fleet, created.saturating_sub(self.clock.unix_ns(0)))?;
-        Load::start(fleet, self.script, self.options.clients, self.clock)
+        Load::start(
+            fleet,
+            self.script,
+            self.rate,
+            self.options.clients,
+            self.clock,
+        )
     }
 
     fn await_backup(&self, fleet: &mut Fleet, time: u64) -> Result<(), BenchError> {
-        let check = || fleet.wait(Duration::from_millis(1));
-        (self.watcher).await_moment(time, self.options.settle_limit, check)
+        (self.watcher).await_moment(time, self.options.settle_limit, || fleet.check())
     }
 
     /// Begins the report at the end of the load.
     fn report(&self, load: &Load) -> DrillReport {
-        let period = load.began..self.clock.now();
+        let period = load.driver.period.start..self.clock.now();
         let seconds = (period.end - period.start) as f64 / 1e9;
-        DrillReport::new(&self.script, seconds, self.watcher.ages(period))
+        DrillReport::new(self.rate, seconds, self.watcher.ages(period))
     }
 
     /// After a calm period, kills a leader, takes the store away, or does both, for the same time.
@@ -233,7 +243,7 @@ impl<'a> Drill<'a> {
         fleet.wait(period)?;
         self.store.set_away(false)?;
         if let Some(id) = victim {
-            self.start(&mut fleet.nodes, id as usize - 1)?;
+            fleet.nodes.start(id as usize - 1, &[])?;
             fleet.await_answers()?;
         }
         let [from, to] = [began, began + nanos(period)].map(|at| at as f64 / 1e9);
@@ -251,18 +261,18 @@ impl<'a> Drill<'a> {
         cluster: u64,
         time: Option<u64>,
         flags: &[String],
-        sent: &[Sent],
+        sent: &[Record],
     ) -> Result<Restored, BenchError> {
         let began = self.clock.now();
         let seconds = || (self.clock.now() - began) as f64 / 1e9;
-        let mut nodes = Nodes::new(shape, cluster)?;
+        let mut nodes = Cluster::new(shape, cluster)?;
         let times = nodes.restore(&self.store.address(), time, &[])?;
         let restore_s = seconds();
-        let flags = [&self.options.start_flags, flags].concat();
-        (0..nodes.count()).try_for_each(|node| nodes.start_as(nodes.command(), node, &flags))?;
-        let mut fleet = Fleet::of(nodes, shape, self.clock, self.stopped);
+        nodes.flags = [&self.options.start_flags, flags].concat();
+        nodes.start_all(&[])?;
+        let mut fleet = Fleet::of(nodes, self.clock, self.stopped);
         explained(&mut fleet, |fleet| {
-            self.script.pay_in_every_group(fleet)?;
+            load::pay_in_every_group(fleet, &self.script)?;
             let (serves_s, time) = (seconds(), time.unwrap_or(times[0]));
             let mut tally = proof::check(fleet, &self.script, sent, time)?;
             if times.iter().any(|restored| *restored != time) {

@@ -231,7 +231,7 @@ impl From<ClientError> for BenchError {
             ClientError::Stopped => Self::Cancelled {
                 during: Phase::Load,
             },
-            _ => Self::io("sending a request to a region")(io::Error::other(error)),
+            _ => Self::io("using the ledger")(io::Error::other(error)),
         }
     }
 }

@@ -11,22 +11,23 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use engine::clock::SystemClock;
-use ledger::status::CreateTransferStatus;
 use net::tigerbeetle::client::{self, Client};
-use net::tigerbeetle::operation::CREATE_TRANSFERS;
 use serde::Serialize;
 
 use crate::clock::{Clock, nanos};
 use crate::cluster::Cluster;
+use crate::driver::audit::{Audit, Sent};
+use crate::driver::session::Session;
+use crate::driver::{Driver, fill};
 use crate::error::BenchError;
-use crate::exchanges::books::{ACCOUNTS, exchange};
-use crate::launcher::unique_cluster;
+use crate::exchanges::books::ACCOUNTS;
 use crate::options::Options;
-use crate::ports::free_addresses;
 use crate::progress::Progress;
 use crate::report::SCHEMA_VERSION;
 use crate::run::with_limits;
+use crate::testbed::{free_addresses, unique_cluster};
 use crate::text::grouped;
+use crate::worker::in_parallel;
 
 /// The number of exchanges in a request, unless `--batch` allows fewer.
 const EXCHANGES_MAX: u32 = 2_000;
@@ -74,12 +75,13 @@ impl fmt::Display for ExchangesReport {
     }
 }
 
-/// The numbers of exchanges of one session.
+/// The numbers of requests of all sessions, and the faults that the audit has found.
 #[derive(Default)]
 struct Counts {
     sent: u64,
     measured: u64,
     refused: u64,
+    faults: Vec<String>,
 }
 
 /// Runs the benchmark. `progress` shows the plain transfers, and `stopped` ends the exchanges early.
@@ -104,33 +106,27 @@ pub fn run(
     let flags = Vec::from_iter(gateways.iter().map(|one| format!("--tigerbeetle={one}")));
     let id = unique_cluster(clock);
     let mut cluster = Cluster::start_with(&options, id, None, &flags)?;
-    let register = |session: u32| -> Result<Client, BenchError> {
+    let register = |session: u32| -> Result<Session, BenchError> {
         let client = u128::from(session) + 1;
         let mut options = client::Options::new(id.into(), client, || SystemClock.now().0);
         (options.attempts_max, options.stopped) = (40, Arc::clone(stopped));
-        Ok(Client::connect(&gateways, options)?)
+        Ok(Client::connect(&gateways, options)?.into())
     };
     let batch = (options.batch / 2).clamp(1, EXCHANGES_MAX);
-    let measure = || -> Result<(Vec<Counts>, Vec<String>), BenchError> {
-        let sessions = (0..options.clients).map(register);
-        let mut sessions = sessions.collect::<Result<Vec<_>, _>>()?;
-        let mut faults = books::open(&mut sessions[0])?;
-        let counts = load(&mut sessions, &options, batch, clock)?;
-        let sent = Vec::from_iter(counts.iter().map(|one| one.sent));
-        faults.extend(books::check(&mut sessions[0], options.seed, &sent)?);
-        Ok((counts, faults))
-    };
-    let (counts, mut faults) = measure().map_err(|error| error.with_stderr(cluster.stderr()))?;
-    let sum = |count: fn(&Counts) -> u64| counts.iter().map(count).sum::<u64>();
+    let sessions: Result<Vec<_>, _> = (0..options.clients).map(register).collect();
+    let counts = sessions.and_then(|sessions| measure(&sessions, &options, batch.into(), clock));
+    let counts = counts.map_err(|error| error.with_stderr(cluster.stderr()))?;
+    let mut faults = counts.faults;
     let checks = [
         (plain.passed(), "the plain transfers failed their proof"),
-        (sum(|one| one.refused) == 0, "exchanges were refused"),
+        (counts.refused == 0, "exchanges were refused"),
         (cluster.split().1.have_ended_all_chains(), "a chain is open"),
     ];
     let failed = checks.into_iter().filter(|(holds, _)| !holds);
     faults.extend(failed.map(|(_, fault)| fault.to_owned()));
     cluster.stop()?;
-    let exchanges_per_s = sum(|one| one.measured) as f64 / options.duration.as_secs_f64();
+    let exchanges_per_s =
+        counts.measured as f64 * f64::from(batch) / options.duration.as_secs_f64();
     Ok(ExchangesReport {
         schema_version: SCHEMA_VERSION,
         batch,
@@ -138,41 +134,44 @@ pub fn run(
         plain_tx_per_s: plain.claim.tx_per_s,
         ratio: plain.claim.tx_per_s / exchanges_per_s,
         plain_headline: plain.headline,
-        verified: sum(|one| one.sent),
+        verified: counts.sent * u64::from(batch),
         faults,
     })
 }
 
-/// Runs a closed loop in every session, each on its own thread.
-fn load(
-    sessions: &mut [Client],
+/// Opens the accounts, runs a closed loop in every session, and audits the ledgers.
+fn measure(
+    sessions: &[Session],
     options: &Options,
-    batch: u32,
+    batch: u64,
     clock: Clock,
-) -> Result<Vec<Counts>, BenchError> {
+) -> Result<Counts, BenchError> {
+    let (first, go_on) = (&sessions[0], || Ok(()));
+    fill(first, books::accounts(), go_on)?;
+    fill(first, books::deposits(), go_on)?;
     let start = clock.now() + nanos(options.warmup);
-    let window = &(start..start + nanos(options.duration));
-    let send = |session: usize, client: &mut Client| -> Result<Counts, BenchError> {
-        let (mut counts, created) = (Counts::default(), CreateTransferStatus::Created.number());
-        while counts.sent == 0 || clock.now() < window.end {
-            let numbers = counts.sent..counts.sent + u64::from(batch);
-            let events = Vec::from_iter(numbers.flat_map(|at| exchange(options.seed, session, at)));
-            let statuses = client.create(CREATE_TRANSFERS, &events)?;
-            let chains = statuses.chunks(2);
-            let whole = chains.filter(|chain| **chain == [created; 2]).count() as u64;
-            counts.sent += u64::from(batch);
-            counts.refused += u64::from(batch) - whole;
-            counts.measured += whole * u64::from(window.contains(&clock.now()));
-        }
-        Ok(counts)
-    };
-    std::thread::scope(|scope| {
-        let (send, mut threads) = (&send, Vec::new());
-        for (session, client) in sessions.iter_mut().enumerate() {
-            threads.push(scope.spawn(move || send(session, client)));
-        }
-        let died = |_| BenchError::Thread { thread: "customer" };
-        let ends = threads.into_iter().map(|one| one.join().map_err(died)?);
-        ends.collect()
-    })
+    let window = start..start + nanos(options.duration);
+    let request = |session, number| books::request(options.seed, session, batch, number);
+    let histories = in_parallel(0..sessions.len(), |session| {
+        let mut driver = Driver::new(clock, None);
+        driver.period.end = window.end;
+        driver.history(&sessions[session], || true, |nth| request(session, nth))
+    })?;
+    let audit = Audit::new(books::accounts().map(|account| account.id.get()));
+    let deposits = Sent::created(0, books::deposits().collect());
+    audit.check_requests(first, [deposits], go_on, |_, _| ())?;
+    let mut counts = Counts::default();
+    for (session, history) in histories.iter().enumerate() {
+        let sent = history.iter().map(|one| {
+            let is_created = one.outcome.is_created();
+            counts.sent += 1;
+            counts.refused += u64::from(!is_created);
+            counts.measured += u64::from(is_created && window.contains(&one.ended));
+            Sent::of(one, request(session, one.number))
+        });
+        audit.check_requests(first, sent, go_on, |_, _| ())?;
+    }
+    audit.check_balances(first)?;
+    counts.faults = audit.faults();
+    Ok(counts)
 }

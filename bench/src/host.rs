@@ -7,6 +7,7 @@ use crate::error::BenchError;
 use rustix::fs::{major, minor};
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// Returns the CPU time that a process has used, in nanoseconds. Its resolution is the kernel's
@@ -176,6 +177,16 @@ fn parse_flushes(diskstats: &str, device: &str) -> Option<u64> {
         .lines()
         .find(|line| line.split_ascii_whitespace().nth(2) == Some(device.as_str()))?;
     line.split_ascii_whitespace().nth(18)?.parse().ok()
+}
+
+/// Returns the disk space of a folder's files, in bytes. A file that vanishes meanwhile counts as 0.
+pub(crate) fn bytes_below(folder: &Path) -> u64 {
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let bytes = |entry: std::fs::DirEntry| match entry.metadata() {
+        Ok(found) if found.is_dir() => bytes_below(&entry.path()),
+        found => found.map_or(0, |found| found.blocks() * 512),
+    };
+    entries.map(bytes).sum()
 }
 
 /// Returns the number of processors that this process may use.

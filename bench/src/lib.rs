@@ -29,6 +29,7 @@ mod connection;
 mod control;
 pub mod details;
 pub mod drill;
+mod driver;
 pub mod error;
 pub mod exchanges;
 pub mod faults;
@@ -41,7 +42,6 @@ mod inquiry;
 mod line;
 mod load;
 pub mod options;
-mod payments;
 pub mod program;
 pub mod progress;
 mod proof;
@@ -85,8 +85,3 @@ pub use options::Options;
 pub use progress::Progress;
 pub use report::Report;
 pub use run::{Extras, run, run_against, run_in_detail, run_secured, run_with, run_with_extras};
-use testbed as ports;
-
-mod launcher {
-    pub(crate) use crate::testbed::{Cluster as Nodes, *};
-}

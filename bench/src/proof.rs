@@ -22,7 +22,6 @@ use crate::status::GroupStatus;
 use crate::ticker::Ticker;
 use crate::verdict::{Correctness, Finding};
 use crate::workload::{CHAIN_EVENTS, Workload};
-use ledger::transfer::Transfer;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::ScopedJoinHandle;
@@ -259,12 +258,4 @@ fn compare_doubtful(case: &Case, tallies: &[NodeTally], findings: &mut Vec<Findi
         }
     }
     doubtful
-}
-
-/// Returns a stored transfer as its client has sent it, which is without a timestamp.
-pub(crate) fn as_sent(row: &Transfer) -> Transfer {
-    Transfer {
-        timestamp: 0.into(),
-        ..*row
-    }
 }

@@ -8,25 +8,23 @@ mod books;
 mod queries;
 
 use std::fmt;
-use std::fs::DirEntry;
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use hdrhistogram::Histogram;
 use serde::Serialize;
 
-use crate::clock::{Clock, nanos};
+use crate::clock::Clock;
 use crate::cluster::Cluster;
 use crate::error::BenchError;
-use crate::launcher::unique_cluster;
+use crate::host::bytes_below;
 use crate::options::Options;
 use crate::progress::Phase;
 use crate::reads::books::Books;
 pub use crate::reads::queries::QueryReport;
 use crate::report::Summary;
+use crate::testbed::{poll, unique_cluster};
 use crate::text::{duration, grouped};
+use crate::worker::check_stopped;
 
 /// The time for which no node must have worked on its files before the measurement begins.
 const QUIET: Duration = Duration::from_secs(1);
@@ -123,24 +121,23 @@ pub fn run(
         ..options.clone()
     };
     let mut cluster = Cluster::start(&options, unique_cluster(clock))?;
-    let report = measure(&mut cluster, (&options, transfers), clock, stopped);
+    let report = measure(&mut cluster, &options, transfers, clock, stopped);
     let report = report.map_err(|error| error.with_stderr(cluster.stderr()))?;
     cluster.stop().map(|()| report)
 }
 
 fn measure(
     cluster: &mut Cluster,
-    (options, transfers): (&Options, u64),
+    options: &Options,
+    transfers: u64,
     clock: Clock,
     stopped: &AtomicBool,
 ) -> Result<ReadsReport, BenchError> {
-    settle(cluster, clock, stopped)?;
-    let mut books = Books::fill(cluster.target(), (options, transfers), clock, stopped)?;
-    let (leader, term) = settle(cluster, clock, stopped)?;
-    let histogram = || Histogram::<u64>::new(3).expect("three digits are allowed");
-    let (mut alone, mut beside) = (histogram(), histogram());
-    books.pay(options.warmup, &mut histogram())?;
-    books.pay(options.duration / 2, &mut alone)?;
+    settle(cluster, stopped)?;
+    let mut books = Books::fill(cluster.target(), options, transfers, clock, stopped)?;
+    let (leader, term) = settle(cluster, stopped)?;
+    books.pay(options.warmup)?;
+    let mut alone = books.pay(options.duration / 2)?;
     let (target, is_over) = (cluster.target(), &AtomicBool::new(false));
     let (paid, queries) = std::thread::scope(|scope| {
         let all = queries::all(options.accounts.into(), transfers).into_iter();
@@ -148,14 +145,14 @@ fn measure(
             scope.spawn(move || query.repeat(target, leader, clock, is_over))
         };
         let readers: Vec<_> = all.map(spawn).collect();
-        let paid = books.pay(options.duration, &mut beside);
+        let paid = books.pay(options.duration);
         is_over.store(true, Ordering::Relaxed);
         let panicked = |_| BenchError::Thread { thread: "reader" };
         let ended = readers.into_iter().map(|one| one.join().map_err(panicked)?);
         (paid, ended.collect::<Result<Vec<_>, _>>())
     });
-    paid?;
-    books.pay(options.duration / 2, &mut alone)?;
+    let beside = paid?;
+    alone += books.pay(options.duration / 2)?;
     let (alone, beside_reads) = (Summary::of(&alone), Summary::of(&beside));
     Ok(ReadsReport {
         replicas: options.replicas,
@@ -167,23 +164,18 @@ fn measure(
         alone,
         beside_reads,
         queries: queries?,
-        elections: settle(cluster, clock, stopped)?.1 - term,
+        elections: settle(cluster, stopped)?.1 - term,
     })
 }
 
 /// Waits until the group has a leader, and the nodes have stopped applying entries, writing chapters,
 /// merging indexes and deleting the log. Such work would slow only the first part of the run.
 /// Returns the leader's index and its term.
-fn settle(
-    cluster: &mut Cluster,
-    clock: Clock,
-    stopped: &AtomicBool,
-) -> Result<(usize, u64), BenchError> {
-    let (deadline, mut before) = (clock.now() + nanos(TIMEOUT), None);
-    let (_, nodes) = cluster.split();
-    while clock.now() < deadline {
+fn settle(cluster: &mut Cluster, stopped: &AtomicBool) -> Result<(usize, u64), BenchError> {
+    let (nodes, mut before) = (cluster.split().1, None);
+    poll(TIMEOUT, QUIET, || {
         nodes.check(Phase::Load)?;
-        check(stopped)?;
+        check_stopped(stopped)?;
         let groups = (0..nodes.count()).map(|node| nodes.groups(node)?.pop());
         let groups = groups.collect::<Option<Vec<_>>>().unwrap_or_default();
         let fields = ["term", "applied", "chapters"];
@@ -191,36 +183,11 @@ fn settle(
             .iter()
             .map(|one| fields.map(|field| one[field].as_u64()));
         let now = Some((numbers.collect::<Vec<_>>(), bytes_below(nodes.folder())));
-        if let Some(leader) = groups.iter().position(|one| one["role"] == "leader")
-            && now == before
-        {
-            return Ok((leader, groups[leader]["term"].as_u64().unwrap_or(0)));
-        }
+        let leader = groups.iter().position(|one| one["role"] == "leader");
+        let leader = leader.filter(|_| now == before);
         before = now;
-        std::thread::park_timeout(QUIET);
-    }
-    Err(BenchError::Late {
-        phase: Phase::Load,
-        limit: TIMEOUT,
-        missing: "a leader, and replicas that have written their chapters".to_owned(),
+        let found = leader.map(|leader| (leader, groups[leader]["term"].as_u64().unwrap_or(0)));
+        let missing = "a leader, and replicas that have written their chapters";
+        Ok(found.ok_or_else(|| missing.to_owned()))
     })
-}
-
-/// Returns the disk space of a folder's files, in bytes. A file that vanishes meanwhile counts as 0.
-pub(crate) fn bytes_below(folder: &Path) -> u64 {
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
-    let bytes = |entry: DirEntry| match entry.metadata() {
-        Ok(found) if found.is_dir() => bytes_below(&entry.path()),
-        found => found.map_or(0, |found| found.blocks() * 512),
-    };
-    entries.map(bytes).sum()
-}
-
-/// Fails if the user has stopped the benchmark.
-fn check(stopped: &AtomicBool) -> Result<(), BenchError> {
-    let during = Phase::Load;
-    match stopped.load(Ordering::Relaxed) {
-        true => Err(BenchError::Cancelled { during }),
-        false => Ok(()),
-    }
 }

@@ -12,7 +12,7 @@
 mod pump;
 
 use crate::error::BenchError;
-use crate::ports::{free_ports, loopback};
+use crate::testbed::{free_ports, loopback};
 use std::net::SocketAddr;
 use std::sync::Arc;
 

@@ -8,20 +8,30 @@
 //! - One client runs from the first transfer to the last, and is not informed of any change.
 
 pub(crate) mod fleet;
-mod load;
 pub mod page;
 
 use crate::clock::Clock;
+use crate::driver::script::Script;
+use crate::driver::session::{Session, failed};
+use crate::driver::{Driver, fill};
 use crate::error::BenchError;
 use crate::faults::dice::Dice;
 use crate::options::Options;
-use crate::roll::fleet::Fleet;
-use crate::roll::load::Load;
+use crate::roll::fleet::{CLUSTER, Fleet};
 use crate::roll::page::{Event, RollReport};
+use crate::worker::check_stopped;
+use engine::LedgerClient;
+use engine::ledger_client::QUEUE_BYTES_MAX;
+use ledger::transfer::Transfer;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
+
+/// A request has failed if it has no reply this long after it was due.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The largest number of requests in flight. Further ones wait, and their latency includes that wait.
+const WINDOW_MAX: usize = 1 << 16;
 
 /// Runs the benchmark. It upgrades the nodes from the binary `older` if that is given, and replaces
 /// them otherwise. It stops early if `stopped` becomes true.
@@ -60,6 +70,7 @@ fn operate<'a, T>(
         fleet,
         options,
         clock,
+        script: Script::new(options, 0),
         dice: Dice::new(options.seed, "roll"),
         events: Vec::new(),
         change_ms: 500,
@@ -74,6 +85,7 @@ struct Operator<'a> {
     fleet: Fleet<'a>,
     options: &'a Options,
     clock: Clock,
+    script: Script,
     dice: Dice,
     events: Vec<Event>,
     /// The milliseconds that the last membership change or upgrade took once it was left
@@ -93,45 +105,59 @@ impl Operator<'_> {
         let joining = replaced
             .map(|_| self.fleet.join())
             .collect::<Result<Vec<_>, _>>()?;
-        let mut load = Load::open(self.options, &self.fleet.addresses(), self.clock)?;
+        let (session, script, batch) = (self.open()?, self.script, self.options.batch);
         let rate = self
             .options
             .rate
             .or(capacity.map(|capacity| capacity / 2.0))
             .unwrap_or_default();
-        let is_over = AtomicBool::new(false);
-        let (changed, samples) = std::thread::scope(|scope| {
-            let offered = scope.spawn(|| load.offer(rate, &is_over));
+        let mut driver = Driver::steady(self.clock, script.requests_per_s(rate));
+        // The window leaves room in the client's queue, which would otherwise refuse a request.
+        let window = QUEUE_BYTES_MAX / 2 / (batch as usize * size_of::<Transfer>());
+        driver.window = window.min(WINDOW_MAX);
+        (driver.timeout, driver.tolerates_doubt) = (TIMEOUT, true);
+        let (changed, history) = std::thread::scope(|scope| {
+            let offer = || driver.history(&session, || true, |number| script.transfers(number));
+            let offered = scope.spawn(offer);
             let changed = self.pause(3).and_then(|()| match older {
                 Some(older) => self.upgrade(older),
                 None => (1..)
                     .zip(joining)
                     .try_for_each(|(old, address)| self.replace(old, address)),
             });
-            is_over.store(true, Ordering::Relaxed);
+            driver.finish();
             (changed, offered.join().expect("the load does not panic"))
         });
-        changed?;
-        let mut faults = load.prove(self.fleet.stopped)?;
-        faults.extend(self.fleet.differences()?);
+        let (history, audit) = (changed.and(history)?, script.audit());
+        let go_on = || check_stopped(self.fleet.stopped);
+        audit.check_requests(&session, script.replay(&history), go_on, |_, _| ())?;
+        audit.check_balances(&session)?;
+        let faults = [audit.faults(), self.fleet.differences()?].concat();
         let events = std::mem::take(&mut self.events);
+        let transfers = history.len() as u64 * u64::from(batch);
         Ok(RollReport::new(
-            (capacity, rate),
-            load.transfers(),
-            &samples,
-            events,
-            faults,
+            capacity, rate, transfers, &history, events, faults,
         ))
+    }
+
+    /// Connects, and creates the accounts.
+    fn open(&self) -> Result<Session, BenchError> {
+        let client = LedgerClient::connect(CLUSTER, &self.fleet.addresses()).map_err(failed)?;
+        let session = Session::Native(client, TIMEOUT);
+        fill(&session, self.script.accounts(), || Ok(())).map(|()| session)
     }
 
     /// Measures the sustainable rate in transfers per second. The time includes writing the
     /// chapters, which nodes postpone while they have free memory.
     fn capacity(&mut self) -> Result<f64, BenchError> {
-        let mut load = Load::open(self.options, &self.fleet.addresses(), self.clock)?;
-        let began = self.clock.now();
-        load.saturate()?;
-        let ended = self.fleet.await_chapters()?;
-        Ok(load.transfers() as f64 * 1e9 / (ended - began) as f64)
+        let session = self.open()?;
+        let mut driver = Driver::new(self.clock, None).lasting(2 * self.options.warmup);
+        (driver.window, driver.timeout) = (self.options.clients as usize, TIMEOUT);
+        // Even without a warm-up, the period must have room for the first requests.
+        driver.period.end += 10_000_000;
+        let history = driver.history(&session, || true, |number| self.script.transfers(number))?;
+        let transfers = history.len().max(1) as f64 * f64::from(self.options.batch);
+        Ok(transfers * 1e9 / (self.fleet.await_chapters()? - driver.period.start) as f64)
     }
 
     fn replace(&mut self, old: u32, address: SocketAddr) -> Result<(), BenchError> {

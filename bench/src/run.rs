@@ -12,7 +12,6 @@ use crate::error::BenchError;
 use crate::hlog;
 use crate::honesty::with_repeats;
 use crate::host;
-use crate::launcher::unique_cluster;
 use crate::load::Plan;
 use crate::options::Options;
 use crate::progress::{Phase, Progress};
@@ -23,6 +22,7 @@ use crate::setup::{Observers, Watch, await_memory, create_accounts, wait_for_lea
 use crate::store::Store;
 use crate::supervisor::Supervisor;
 use crate::target::Target;
+use crate::testbed::unique_cluster;
 use crate::workload::Workload;
 use cold::location::Location;
 use ledger::limits::ROWS_MAX;

@@ -1,7 +1,7 @@
 //! Reads the metrics of all replicas during a run, as Prometheus does, to measure what that costs.
 
 use crate::error::BenchError;
-use crate::ports::free_addresses;
+use crate::testbed::free_addresses;
 use crate::worker::spawn;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};

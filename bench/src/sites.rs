@@ -4,23 +4,23 @@
 //! other makes large ones, which must also wait for the far site.
 
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 
 use engine::LedgerClient;
-use hdrhistogram::Histogram;
 use ledger::account::Account;
 use ledger::transfer::Transfer;
 use serde::Serialize;
 
-use crate::clock::{Clock, nanos};
+use crate::clock::Clock;
+use crate::driver::Driver;
+use crate::driver::session::{Session, TIMEOUT, failed};
 use crate::error::BenchError;
-use crate::launcher::{Nodes, unique_cluster};
 use crate::options::Options;
-use crate::payments::{self, TIMEOUT, failed};
-use crate::progress::Phase;
 use crate::report::{SCHEMA_VERSION, Summary};
 use crate::ruled;
+use crate::testbed::{Cluster, unique_cluster};
 use crate::text::{duration, grouped};
+use crate::worker::{check_stopped, in_parallel};
 
 /// The site of each node, and its distance from the first as a round trip in milliseconds.
 const SITES: [(&str, f64); 5] = [
@@ -33,8 +33,8 @@ const SITES: [(&str, f64); 5] = [
 
 const RULE: &str = "[[rule]]\nname = 'large'\nwhen = { amount_above = 1 }\nsites = 3\n";
 
-/// The amount of each client's payments, and the nanoseconds between two of them.
-const CLIENTS: [(u128, u64); 2] = [(1, 10_000_000), (2, 100_000_000)];
+/// The amount of each client's payments, and their number per second.
+const CLIENTS: [(u128, f64); 2] = [(1, 100.0), (2, 10.0)];
 
 /// The result of the benchmark.
 #[derive(Clone, Debug, Serialize)]
@@ -75,9 +75,9 @@ pub fn run(options: &Options, stopped: &AtomicBool) -> Result<SitesReport, Bench
         replicas: SITES.len() as u32,
         ..options.clone()
     };
-    let mut nodes = Nodes::new(&options, unique_cluster(clock))?;
+    let mut nodes = Cluster::new(&options, unique_cluster(clock))?;
     nodes.link(|from, to| (SITES[from].1 - SITES[to].1).abs())?;
-    (0..nodes.count()).try_for_each(|node| nodes.format(node, &[]))?;
+    nodes.format_all(&[])?;
     for (node, (site, _)) in SITES.iter().enumerate() {
         nodes.start(node, &["--location", site])?;
     }
@@ -87,47 +87,32 @@ pub fn run(options: &Options, stopped: &AtomicBool) -> Result<SitesReport, Bench
 }
 
 fn measure(
-    nodes: &Nodes,
+    nodes: &Cluster,
     options: &Options,
     clock: Clock,
     stopped: &AtomicBool,
 ) -> Result<SitesReport, BenchError> {
-    let target = &nodes.target;
-    let addresses = Vec::from_iter(target.nodes.iter().map(|node| node.base));
-    let go_on = || match stopped.load(Ordering::Relaxed) {
-        true => Err(BenchError::Cancelled {
-            during: Phase::Load,
-        }),
-        false => Ok(()),
-    };
-    ruled::put(target, RULE, clock, TIMEOUT)?;
-    let pay = |(amount, every): (u128, u64)| {
-        let client = LedgerClient::connect(target.cluster, &addresses).map_err(failed)?;
+    ruled::put(&nodes.target, RULE, clock, TIMEOUT)?;
+    let latencies = in_parallel(CLIENTS, |(amount, rate)| {
+        let client = LedgerClient::connect(nodes.target.cluster, &nodes.addresses());
+        let session = Session::from(client.map_err(failed)?);
         let (payer, mut id) = (2 * amount, amount << 64);
-        let account = |nth: u64| Account::new(payer + u128::from(nth), 1, 1);
-        payments::create(0..2, account, |all| client.create_accounts(all), go_on)?;
-        let mut latencies = Histogram::<u64>::new(3).expect("three digits are allowed");
-        for time in [options.warmup, options.duration] {
-            let batch = |elapsed| {
+        session.create(&[payer, payer + 1].map(|id| Account::new(id, 1, 1)))?;
+        let mut pay = |time| {
+            let driver = Driver::steady(clock, rate).lasting(time);
+            driver.latencies(&session, |_| {
                 id += 1;
                 let payment = Transfer::new(id, 1, 1).between(payer, payer + 1);
-                go_on().map(|()| (elapsed < nanos(time)).then(|| vec![payment.with_amount(amount)]))
-            };
-            latencies.clear();
-            payments::offer((&client, clock), every, batch, &mut latencies)?;
-        }
-        Ok(latencies)
-    };
-    let [small, large]: [Result<_, BenchError>; 2] = std::thread::scope(|scope| {
-        let panicked = |_| BenchError::Thread { thread: "payer" };
-        let payers = CLIENTS.map(|client| scope.spawn(move || pay(client)));
-        payers.map(|payer| payer.join().map_err(panicked)?)
-    });
-    let (small, large) = (small?, large?);
+                check_stopped(stopped).map(|()| vec![payment.with_amount(amount)])
+            })
+        };
+        pay(options.warmup).and_then(|_| pay(options.duration))
+    })?;
+    let (small, large) = (&latencies[0], &latencies[1]);
     Ok(SitesReport {
         schema_version: SCHEMA_VERSION,
-        small: Summary::of(&small),
-        large: Summary::of(&large),
+        small: Summary::of(small),
+        large: Summary::of(large),
         large_min_ns: large.min(),
     })
 }

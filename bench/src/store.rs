@@ -4,8 +4,8 @@
 //! removed at the end, and objects in a bucket stay.
 
 use crate::error::BenchError;
-use crate::launcher::make_folder;
 use crate::relay::{Relay, State};
+use crate::testbed::make_folder;
 use cold::location::{Bucket, Location};
 use rustix::fs::{CWD, RenameFlags};
 use std::path::Path;

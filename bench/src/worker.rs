@@ -1,6 +1,7 @@
 //! Named threads, and groups of threads that run until their owner stops them.
 
 use crate::error::BenchError;
+use crate::progress::Phase;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
@@ -12,6 +13,30 @@ pub(crate) fn spawn<T: Send + 'static>(
 ) -> Result<JoinHandle<T>, BenchError> {
     let thread = std::thread::Builder::new().name(name.to_owned()).spawn(run);
     thread.map_err(BenchError::io("starting a thread"))
+}
+
+/// Does the work for each item on a thread of its own, and returns the results in their order.
+pub(crate) fn in_parallel<T: Send, R: Send>(
+    items: impl IntoIterator<Item = T>,
+    work: impl Fn(T) -> Result<R, BenchError> + Sync,
+) -> Result<Vec<R>, BenchError> {
+    std::thread::scope(|scope| {
+        let work = &work;
+        let start = |item| scope.spawn(move || work(item));
+        let threads = Vec::from_iter(items.into_iter().map(start));
+        let died = |_| BenchError::Thread { thread: "client" };
+        let ends = threads.into_iter().map(|one| one.join().map_err(died)?);
+        ends.collect()
+    })
+}
+
+/// Returns an error if the user has stopped the run.
+pub(crate) fn check_stopped(stopped: &AtomicBool) -> Result<(), BenchError> {
+    let during = Phase::Load;
+    match stopped.load(Ordering::Relaxed) {
+        true => Err(BenchError::Cancelled { during }),
+        false => Ok(()),
+    }
 }
 
 /// A group of threads that each return a `T`. Dropping the group stops and joins them.
@@ -44,6 +69,11 @@ impl<T> Workers<T> {
         let run = move || run(&|| !is_stopped.load(Ordering::Relaxed));
         self.threads.push(spawn(self.name, run)?);
         Ok(())
+    }
+
+    /// Returns whether all threads have ended by themselves.
+    pub(crate) fn have_ended(&self) -> bool {
+        self.threads.iter().all(JoinHandle::is_finished)
     }
 
     /// Stops all threads and returns their results. The group can then start new threads.

@@ -29,7 +29,6 @@ mod proof;
 use crate::clock::Clock;
 use crate::error::BenchError;
 use crate::options::Io;
-use crate::progress::Phase;
 use crate::world::atlas::Atlas;
 use crate::world::bank::{Bank, DECISIONS, Placed};
 use crate::world::dark::{ALL_SITES, DarkReport};
@@ -40,7 +39,7 @@ use crate::world::page::WorldReport;
 use crate::world::planned::PlannedReport;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 /// The options of a run.
@@ -84,7 +83,7 @@ impl WorldOptions {
 /// Runs the benchmark.
 pub fn run(options: &WorldOptions) -> Result<WorldReport, BenchError> {
     let atlas = Atlas::read(&options.atlas)?;
-    Ok(run_with(options, (&atlas, bank::place(options, &atlas)?), None)?.0)
+    Ok(run_with(options, &atlas, bank::place(options, &atlas)?, None)?.0)
 }
 
 /// Runs the benchmark like [`run`], and also reports the latency in each second. Returns `None` unless
@@ -93,8 +92,7 @@ pub fn run(options: &WorldOptions) -> Result<WorldReport, BenchError> {
 pub fn run_with_dark_sites(options: &WorldOptions) -> Option<Result<DarkReport, BenchError>> {
     let run = || {
         let atlas = Atlas::read(&options.atlas)?;
-        let (world, _, payments) =
-            run_with(options, (&atlas, bank::place(options, &atlas)?), None)?;
+        let (world, _, payments) = run_with(options, &atlas, bank::place(options, &atlas)?, None)?;
         Ok(DarkReport::new(world, payments))
     };
     options.has_dark_sites().then(run)
@@ -111,7 +109,7 @@ pub fn run_planned(options: &WorldOptions, plan: &Path) -> Result<PlannedReport,
         ..options.clone()
     };
     Ok(PlannedReport::new(
-        run_with(&options, (&atlas, clusters), None)?.0,
+        run_with(&options, &atlas, clusters, None)?.0,
         &plan,
     ))
 }
@@ -129,14 +127,15 @@ pub fn run_losing(options: &WorldOptions, name: &str) -> Result<LossReport, Benc
             wanted: "one of --regions, or \"decisions\" with --decision-nodes",
         })?;
     let atlas = Atlas::read(&options.atlas)?;
-    let (world, loss, _) = run_with(options, (&atlas, bank::place(options, &atlas)?), Some(lost))?;
+    let (world, loss, _) = run_with(options, &atlas, bank::place(options, &atlas)?, Some(lost))?;
     let loss = loss.expect("the loss was planned");
     Ok(LossReport { world, loss })
 }
 
 fn run_with(
     options: &WorldOptions,
-    (atlas, clusters): (&Atlas, Vec<Placed>),
+    atlas: &Atlas,
+    clusters: Vec<Placed>,
     lost: Option<usize>,
 ) -> Result<(WorldReport, Option<Loss>, Vec<Payment>), BenchError> {
     let clock = Clock::start();
@@ -169,21 +168,11 @@ fn run_with(
     failures.extend(options.kills_deciders.then_some(Failure::Deciders));
     failures.extend(lost.map(Failure::Lost));
     let outages = outage::plan(failures, options.duration);
-    let bank = Bank::open(options, (atlas, clusters), lost)?;
+    let bank = Bank::open(options, atlas, clusters, lost)?;
     let outcome = load::run(options, &bank, &outages, clock).and_then(|(payments, loss)| {
         let faults = proof::check(&bank, &payments, loss.as_ref())?;
         let report = WorldReport::new(options, atlas, &bank, &payments, &outages, faults);
         Ok((report, loss, payments))
     });
     outcome.map_err(|error| error.with_stderr(bank.stderr()))
-}
-
-/// Returns an error if the user has stopped the run.
-fn check_stopped(stopped: &AtomicBool) -> Result<(), BenchError> {
-    match stopped.load(Ordering::Relaxed) {
-        false => Ok(()),
-        true => Err(BenchError::Cancelled {
-            during: Phase::Load,
-        }),
-    }
 }

@@ -93,11 +93,6 @@ impl Mix {
         self.ledgers.len() * (self.customers as usize + 3)
     }
 
-    /// Returns the position of an account of this run among [`Self::accounts`].
-    pub(super) const fn position(id: u128) -> usize {
-        id as u64 as usize
-    }
-
     fn account_id(&self, ledger: u32, number: u32) -> u128 {
         let before = u64::from(ledger - self.ledgers.start) * u64::from(self.customers + 3);
         u128::from(self.run) << 64 | u128::from(before + u64::from(number))

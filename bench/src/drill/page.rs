@@ -1,7 +1,8 @@
 //! The report of a drill, which is printed as text or as JSON.
 
 use crate::backup_age::BackupAge;
-use crate::drill::load::{Fate, Script, Sent};
+use crate::driver::history::{Outcome, Record};
+use crate::driver::script::Script;
 use crate::report::SCHEMA_VERSION;
 use crate::text::grouped;
 use serde::Serialize;
@@ -76,10 +77,10 @@ pub struct DrillReport {
 }
 
 impl DrillReport {
-    pub(super) fn new(script: &Script, duration_s: f64, backup: BackupAge) -> Self {
+    pub(super) fn new(offered_per_s: f64, duration_s: f64, backup: BackupAge) -> Self {
         Self {
             schema_version: SCHEMA_VERSION,
-            offered_per_s: script.rate,
+            offered_per_s,
             duration_s,
             transfers: 0,
             chains: 0,
@@ -95,15 +96,15 @@ impl DrillReport {
     }
 
     /// Counts the outcomes of the load.
-    pub(super) fn count(&mut self, script: &Script, sent: &[Sent]) {
+    pub(super) fn count(&mut self, script: &Script, sent: &[Record]) {
         for one in sent {
-            match one.fate {
-                Fate::Created(_) => {
+            match one.outcome {
+                Outcome::Created(_) | Outcome::Existed(_) => {
                     self.transfers += script.len(one.number);
                     self.chains += u64::from(script.is_chain(one.number));
                 }
-                Fate::Refused => self.refused += 1,
-                Fate::InDoubt => self.in_doubt += 1,
+                Outcome::Refused => self.refused += 1,
+                Outcome::InDoubt => self.in_doubt += 1,
             }
         }
     }

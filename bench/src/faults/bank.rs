@@ -8,26 +8,23 @@
 //! - A node that ends by itself fails the case, unless the procedure expects it.
 
 use crate::clock::Clock;
+use crate::driver::session::Session;
 use crate::faults::answers::{self, Books, Loss, Payment};
 use crate::faults::cluster::{Cluster, FULL_MAP, GROUPS, accounts, ledger};
 use crate::faults::dice::Dice;
 use crate::faults::health::{self, WRITE_LIMIT_NS};
-use crate::faults::lab::poll;
+use crate::faults::lab::{FORMAT_FLAGS, poll};
 use crate::faults::monitor::Monitor;
 use crate::faults::payers::{Habits, Payers};
 use crate::faults::trouble::Trouble;
-use crate::launcher::make_folder;
 use crate::options::{Io, Options};
 use crate::progress::Phase;
-use ledger::account::Account;
-use ledger::transfer::Transfer;
+use crate::testbed::{MapEntry, Regions, map_text};
 use net::tigerbeetle::client::Client;
-use net::tigerbeetle::operation::{CREATE_ACCOUNTS, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS};
-use std::fmt::Write;
+use net::tigerbeetle::operation::CREATE_ACCOUNTS;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use tempfile::TempDir;
-use zerocopy::little_endian::U128;
+use std::time::Duration;
 
 /// The index of the region with three nodes.
 pub(super) const DE: usize = 0;
@@ -39,7 +36,7 @@ const REGIONS: [usize; 2] = [DE, US];
 const NAMES: [&str; 4] = ["de", "us", "north", "south"];
 
 /// The period at which a condition is checked.
-const POLL_NS: u64 = 50_000_000;
+const POLL: Duration = Duration::from_millis(50);
 /// The number of times that the bank sends a request of its own before the case fails.
 const TRIES: u32 = 120;
 /// The number of findings that a failure quotes.
@@ -65,8 +62,8 @@ pub(super) struct Bank {
     pub(super) payers: Payers,
     monitors: Vec<Monitor>,
     pub(super) clusters: Vec<Cluster>,
-    /// The folder of the maps, the certificates, and the folders of the clusters.
-    folder: TempDir,
+    /// The maps and the certificates. Their folder also holds those of the clusters.
+    regions: Regions,
     plan: Plan,
     options: Options,
     pub(super) dice: Dice,
@@ -84,20 +81,20 @@ impl Bank {
         seed: u64,
         mut dice: Dice,
     ) -> Result<Self, Trouble> {
-        let (clock, folder) = (Clock::start(), make_folder(None)?);
+        let (clock, count) = (Clock::start(), REGIONS.len() + dice.one_of(plan.deciders));
+        let regions = Regions::new(Command::new(program), &NAMES[..count], None)?;
         let options = Options {
             groups: GROUPS,
             io: [Io::Glommio, Io::Threads][(seed % 2) as usize],
-            data_dir: Some(folder.path().to_owned()),
+            data_dir: Some(regions.folder().to_owned()),
             program: Some(program.to_owned()),
             ..Options::default()
         };
-        let count = REGIONS.len() + dice.one_of(plan.deciders);
         let mut bank = Self {
             payers: Payers::new(),
             monitors: Vec::new(),
             clusters: Vec::new(),
-            folder,
+            regions,
             plan,
             options,
             dice,
@@ -107,14 +104,9 @@ impl Bank {
         };
         for index in 0..count {
             let cluster = bank.new_cluster(index)?;
-            cluster
-                .all()
-                .iter()
-                .try_for_each(|&node| cluster.format(node))?;
+            cluster.nodes.format_all(FORMAT_FLAGS)?;
             bank.clusters.push(cluster);
         }
-        let nodes = &bank.clusters[DE].nodes;
-        nodes.certify_regions(&NAMES[..count], bank.folder())?;
         bank.write_map(FULL_MAP, None)?;
         for (region, node) in [(DE, 0), (DE, 1), (DE, 2), (US, 0)] {
             let habits = Habits {
@@ -143,42 +135,32 @@ impl Bank {
 
     /// Writes a map of all clusters, or of all but one.
     pub(super) fn write_map(&self, file: &str, without: Option<usize>) -> Result<(), Trouble> {
-        let mut map = format!("patience = \"{}\"\n", self.plan.patience);
-        let clusters = self.clusters.iter().enumerate();
-        for (index, cluster) in clusters.filter(|(index, _)| Some(*index) != without) {
-            let relays = cluster.relays.iter();
-            let peering: Vec<String> = relays.map(|relay| relay.address.to_string()).collect();
-            let (name, number) = (cluster.ports.name, cluster.ports.number);
-            let mut lines = vec![format!("cluster = {number}\npeering = {peering:?}")];
-            if index >= NORTH {
-                lines.push("decides = true".to_owned());
-            } else {
-                let (first, last) = (ledger(index, 0), ledger(index, GROUPS - 1));
-                lines.push(format!(
-                    "groups = {GROUPS}\nledgers = [\"{first}..{last}\"]"
-                ));
-                if without != Some(1 - index) {
-                    let ids: Vec<u128> = accounts(index).iter().map(|one| one.id.get()).collect();
-                    lines.push(format!(
-                        "accounts_of = {{ {} = {ids:?} }}",
-                        NAMES[1 - index]
-                    ));
-                }
+        let entry = |index: usize| {
+            let cluster = &self.clusters[index];
+            let mut entry = MapEntry::of(cluster.ports.name, &cluster.nodes);
+            entry.peering = cluster.relays.iter().map(|relay| relay.address).collect();
+            entry.decides = index >= NORTH;
+            if !entry.decides {
+                let ids = accounts(index).iter().map(|one| one.id.get()).collect();
+                entry.ledgers = vec![ledger(index, 0)..=ledger(index, GROUPS - 1)];
+                entry.accounts_of = vec![(NAMES[1 - index].to_owned(), ids)];
             }
-            let lines = lines.join("\n");
-            writeln!(map, "\n[[region]]\nname = \"{name}\"\n{lines}").expect("a string grows");
-        }
-        std::fs::write(self.folder().join(file), map).map_err(Trouble::io("writing a map"))
+            entry
+        };
+        let listed = (0..self.clusters.len()).filter(|index| Some(*index) != without);
+        let settings = format!("patience = \"{}\"", self.plan.patience);
+        let text = map_text(&settings, &Vec::from_iter(listed.map(entry)));
+        Ok(self.regions.write_map(file, &text)?)
     }
 
     /// Returns the folder that holds everything.
     pub(super) fn folder(&self) -> &Path {
-        self.folder.path()
+        self.regions.folder()
     }
 
     /// Leaves all folders in place when the bank is dropped, and returns the outermost one.
     pub(super) fn keep(&mut self) -> PathBuf {
-        self.folder.disable_cleanup(true);
+        self.regions.keep();
         self.clusters.iter_mut().for_each(|one| one.nodes.keep());
         self.folder().to_owned()
     }
@@ -242,7 +224,7 @@ impl Bank {
         node: usize,
         more: &[&str],
     ) -> Result<(), Trouble> {
-        let own = self.clusters[cluster].flags(node, self.folder());
+        let own = self.clusters[cluster].flags(node, &self.regions);
         let mut flags: Vec<&str> = own.iter().map(String::as_str).collect();
         flags.extend(more);
         if self.plan.takes_snapshots {
@@ -282,7 +264,7 @@ impl Bank {
         wanted: &str,
         mut missing: impl FnMut(&mut Self) -> Result<Option<String>, Trouble>,
     ) -> Result<(), Trouble> {
-        poll(wanted, POLL_NS, || {
+        poll(wanted, POLL, || {
             let missing = missing(self)?;
             if missing.is_some() {
                 let mut clusters = self.clusters.iter_mut();
@@ -383,16 +365,17 @@ impl Bank {
     fn read_books(&self, payments: &[Payment]) -> Result<Vec<Books>, Trouble> {
         let transfers = payments.iter().flat_map(|payment| &payment.transfers);
         let read = |region| {
-            let mut session = self.session(region)?;
-            let mut books = Books {
-                accounts: look_up_accounts(&mut session, region)?,
-                ..Books::default()
-            };
-            let own = transfers.clone().filter(|(keeper, _)| *keeper == region);
-            let ids: Vec<U128> = own.map(|(_, transfer)| transfer.id).collect();
-            let found: Vec<Transfer> = session.request(LOOKUP_TRANSFERS, &ids)?;
-            books.transfers.extend(found.iter().map(|one| one.id.get()));
-            Ok(books)
+            let session = Session::from(self.session(region)?);
+            let own = transfers.clone().filter(|(cluster, _)| *cluster == region);
+            let ids = Vec::from_iter(own.map(|(_, transfer)| transfer.id.get()));
+            let accounts = Vec::from_iter(accounts(region).iter().map(|one| one.id.get()));
+            let accounts = session.lookup_accounts(&accounts)?;
+            let found = session.lookup_transfers(&ids)?;
+            let transfers = found.iter().map(|one| one.id.get()).collect();
+            Ok(Books {
+                accounts,
+                transfers,
+            })
         };
         REGIONS.into_iter().map(read).collect()
     }
@@ -415,9 +398,4 @@ impl Bank {
         }
         Ok(())
     }
-}
-
-fn look_up_accounts(session: &mut Client, region: usize) -> Result<Vec<Account>, Trouble> {
-    let ids: Vec<U128> = accounts(region).iter().map(|account| account.id).collect();
-    Ok(session.request(LOOKUP_ACCOUNTS, &ids)?)
 }

@@ -3,16 +3,15 @@
 use crate::error::BenchError;
 use crate::faults::lab::FORMAT_FLAGS;
 use crate::faults::trouble::Trouble;
-use crate::launcher::{Nodes, output};
 use crate::options::Options;
-use crate::ports::free_addresses;
 use crate::relay::Relay;
+use crate::testbed::{self, Regions, output};
 use engine::clock::SystemClock;
 use ledger::account::Account;
 use net::tigerbeetle::client::{self, Client, ClientError};
 use serde_json::Value;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -25,7 +24,7 @@ const ROUND_TRIP_MS: f64 = 6.0;
 /// A region or a decision cluster.
 #[derive(Debug)]
 pub(super) struct Cluster {
-    pub(super) nodes: Nodes,
+    pub(super) nodes: testbed::Cluster,
     pub(super) ports: Ports,
     /// The file name of the map with which each node starts.
     pub(super) maps: Vec<&'static str>,
@@ -41,7 +40,6 @@ pub(super) struct Ports {
     pub(super) cores: Vec<SocketAddr>,
     pub(super) gateways: Vec<SocketAddr>,
     pub(super) admins: Vec<SocketAddr>,
-    pub(super) peerings: Vec<SocketAddr>,
     program: PathBuf,
 }
 
@@ -52,20 +50,19 @@ impl Cluster {
         name: &'static str,
         number: u64,
     ) -> Result<Self, BenchError> {
-        let nodes = Nodes::new(options, number)?;
+        let nodes = testbed::Cluster::new(options, number)?;
         let ports = Ports {
             name,
             number,
-            cores: nodes.target.nodes.iter().map(|node| node.base).collect(),
-            gateways: free_addresses(nodes.count())?,
-            admins: free_addresses(nodes.count())?,
-            peerings: free_addresses(nodes.count())?,
+            cores: nodes.addresses(),
+            gateways: nodes.ports.iter().map(|ports| ports.gateway).collect(),
+            admins: nodes.ports.iter().map(|ports| ports.admin).collect(),
             program: nodes.program.clone(),
         };
-        let relay = |&peering| Relay::open(peering, 1, ROUND_TRIP_MS);
+        let relay = |ports: &testbed::Ports| Relay::open(ports.peering, 1, ROUND_TRIP_MS);
         Ok(Self {
             maps: vec![FULL_MAP; nodes.count()],
-            relays: ports.peerings.iter().map(relay).collect::<Result<_, _>>()?,
+            relays: nodes.ports.iter().map(relay).collect::<Result<_, _>>()?,
             ports,
             nodes,
         })
@@ -78,24 +75,20 @@ impl Cluster {
 
     /// Replaces the folder of a stopped node by a newly formatted one.
     pub(super) fn format(&self, node: usize) -> Result<(), Trouble> {
-        let folder = self.nodes.folder_of(node);
-        if folder.exists() {
-            std::fs::remove_dir_all(folder).map_err(Trouble::io("emptying a node's folder"))?;
-        }
+        self.nodes.wipe(node)?;
         Ok(self.nodes.format(node, FORMAT_FLAGS)?)
     }
 
-    /// Lists the flags of a node. `bank` is the folder of the maps and the certificates.
-    pub(super) fn flags(&self, node: usize, bank: &Path) -> Vec<String> {
-        let ports = &self.ports;
-        vec![
+    /// Lists the flags of a node.
+    pub(super) fn flags(&self, node: usize, regions: &Regions) -> Vec<String> {
+        let ports = self.nodes.ports[node];
+        let own = vec![
             "--awake-us=0".to_owned(),
-            format!("--tigerbeetle={}", ports.gateways[node]),
-            format!("--admin={}", ports.admins[node]),
-            format!("--peering={}", ports.peerings[node]),
-            format!("--map={}", bank.join(self.maps[node]).display()),
-            format!("--region-tls={}/tls/region-{}", bank.display(), ports.name),
-        ]
+            format!("--tigerbeetle={}", ports.gateway),
+            format!("--admin={}", ports.admin),
+            format!("--peering={}", ports.peering),
+        ];
+        [own, regions.flags(self.ports.name, self.maps[node])].concat()
     }
 }
 

@@ -5,19 +5,18 @@
 //! - A node that exits by itself fails the case.
 
 use crate::acks::StreamLog;
-use crate::clock::{Clock, nanos};
+use crate::clock::Clock;
 use crate::error::BenchError;
 use crate::faults::damage::{Log, copy};
 use crate::faults::dice::Dice;
 use crate::faults::small_disk::SmallDisks;
 use crate::faults::trouble::Trouble;
 use crate::faults::writers::Writers;
-use crate::launcher::{Nodes, unique_cluster};
 use crate::options::{Io, Options};
 use crate::progress::{Phase, Silent};
 use crate::proof::{Case, prove};
 use crate::setup::{Observers, create_accounts, wait_for_leaders};
-use crate::ticker::Ticker;
+use crate::testbed::{self, Cluster, PERIOD, unique_cluster};
 use crate::verdict::Correctness;
 use crate::workload::Workload;
 use rustix::process::Signal;
@@ -29,8 +28,6 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 /// The time for which nodes that lack data are left alone, so that a bug can show. It covers
 /// several election timeouts.
 pub(super) const EXPOSURE_NS: u64 = 4_000_000_000;
-/// The interval at which a condition is checked, in nanoseconds.
-const POLL_NS: u64 = 10_000_000;
 /// The flags of `quorate format`. Log segments are small, so that a node soon has several.
 pub(super) const FORMAT_FLAGS: &[&str] = &["--segment", "4MiB"];
 
@@ -51,7 +48,7 @@ pub(crate) struct Shape {
 pub(crate) struct Lab {
     // The fields are dropped in this order: clients, nodes, disks.
     writers: Option<Writers>,
-    pub(crate) nodes: Nodes,
+    pub(crate) nodes: Cluster,
     pub(crate) disks: Option<SmallDisks>,
     /// The indexes of the nodes with small disks.
     pub(crate) small: Vec<usize>,
@@ -84,7 +81,7 @@ impl Lab {
             ..Options::default()
         };
         let clock = Clock::start();
-        let mut nodes = Nodes::new(&options, unique_cluster(clock))?;
+        let mut nodes = Cluster::new(&options, unique_cluster(clock))?;
         if shape.has_links {
             nodes.link(|_, _| 0.0)?;
         }
@@ -101,7 +98,7 @@ impl Lab {
         if shape.has_small_disks {
             lab.shrink_disks()?;
         }
-        (0..lab.nodes.count()).try_for_each(|node| lab.format(node))?;
+        lab.nodes.format_all(FORMAT_FLAGS)?;
         Ok(lab)
     }
 
@@ -127,7 +124,7 @@ impl Lab {
 
     /// Starts all nodes, creates the accounts and begins to write.
     pub(crate) fn begin(&mut self) -> Result<(), Trouble> {
-        (0..self.nodes.count()).try_for_each(|node| self.nodes.start(node, &[]))?;
+        self.nodes.start_all(&[])?;
         let target = self.nodes.target.clone();
         let mut observers = Observers::new(&target);
         let mut leaders = self.await_leaders(&mut observers)?;
@@ -239,7 +236,7 @@ impl Lab {
         wanted: &str,
         mut missing: impl FnMut(&Self) -> Result<Option<String>, Trouble>,
     ) -> Result<(), Trouble> {
-        poll(wanted, POLL_NS, || {
+        poll(wanted, PERIOD, || {
             let missing = missing(self)?;
             if missing.is_some() {
                 self.nodes.check(Phase::Load)?;
@@ -296,12 +293,12 @@ impl Lab {
     /// accepted a write, or for several election timeouts.
     pub(crate) fn expose(&mut self, nodes: &[usize]) -> Result<(), Trouble> {
         self.until_each(nodes, "answer", |_| true)?;
-        let (before, ticker) = (self.answered(), Ticker::every(POLL_NS)?);
+        let before = self.answered();
         let deadline = self.clock.now() + EXPOSURE_NS;
         let mut taken = 0;
         while taken < before.len() && self.clock.now() < deadline {
             self.nodes.check(Phase::Load)?;
-            ticker.wait();
+            std::thread::park_timeout(PERIOD);
             let groups = before.iter().zip(self.answered());
             taken = groups.filter(|&(before, now)| now > *before).count();
         }
@@ -326,19 +323,16 @@ impl Lab {
 /// missing, and the last description goes into the error if the wait times out.
 pub(super) fn poll(
     wanted: &str,
-    period_ns: u64,
+    period: Duration,
     mut missing: impl FnMut() -> Result<Option<String>, Trouble>,
 ) -> Result<(), Trouble> {
-    let (clock, ticker) = (Clock::start(), Ticker::every(period_ns)?);
-    while let Some(missing) = missing()? {
-        if clock.now() > nanos(TIMEOUT) {
-            return Err(Trouble::Late {
-                wanted: wanted.to_owned(),
-                limit: TIMEOUT,
-                missing,
-            });
-        }
-        ticker.wait();
-    }
-    Ok(())
+    let attempt = || missing().map(|missing| missing.map_or(Ok(()), Err));
+    testbed::poll(TIMEOUT, period, attempt).map_err(|trouble| match trouble {
+        Trouble::Bench(BenchError::Late { limit, missing, .. }) => Trouble::Late {
+            wanted: wanted.to_owned(),
+            limit,
+            missing,
+        },
+        other => other,
+    })
 }

@@ -7,11 +7,11 @@
 //! - Some chains end with a transfer that the ledger must refuse.
 
 use crate::clock::Clock;
+use crate::driver::Driver;
 use crate::error::BenchError;
 use crate::faults::answers::{Answer, Attempt, Payment};
 use crate::faults::cluster::{GROUPS, Ports, account_ids, ledger};
 use crate::faults::dice::Dice;
-use crate::ticker::Ticker;
 use crate::worker::Workers;
 use ledger::transfer::{Transfer, TransferFlags};
 use net::tigerbeetle::client::Client;
@@ -31,7 +31,7 @@ pub(super) const MISSING_ACCOUNT: u128 = 404;
 #[derive(Debug)]
 pub(super) struct Payers {
     idle: Vec<Payer>,
-    threads: Workers<Payer>,
+    threads: Workers<Result<Payer, BenchError>>,
     created: Vec<Arc<Created>>,
 }
 
@@ -104,13 +104,14 @@ impl Payers {
     /// Starts a thread for each idle payer.
     pub(super) fn start(&mut self) -> Result<(), BenchError> {
         for mut payer in self.idle.drain(..) {
-            let pace = Ticker::every(PACE_NS)?;
+            let mut driver = Driver::new(payer.clock, None);
+            driver.interval_ns = PACE_NS;
             self.threads.spawn(move |is_running| {
-                while is_running() {
+                let paid = driver.repeat(is_running, |_| {
                     payer.step();
-                    pace.wait();
-                }
-                payer
+                    Ok(())
+                });
+                paid.map(|()| payer)
             })?;
         }
         Ok(())
@@ -118,7 +119,9 @@ impl Payers {
 
     /// Stops the payers, and waits until each request in flight is answered or given up.
     pub(super) fn stop(&mut self) -> Result<(), BenchError> {
-        self.idle.extend(self.threads.stop()?);
+        for payer in self.threads.stop()? {
+            self.idle.push(payer?);
+        }
         Ok(())
     }
 

@@ -7,6 +7,7 @@
 use crate::acks::StreamLog;
 use crate::clock::Clock;
 use crate::control::{Caller, Control, Question};
+use crate::driver::Driver;
 use crate::error::BenchError;
 use crate::target::Target;
 use crate::ticker::Ticker;
@@ -104,7 +105,9 @@ struct Writer {
 impl Writer {
     fn run(mut self, is_running: &dyn Fn() -> bool) -> Result<StreamLog, BenchError> {
         let pace = Ticker::every(PACE_NS)?;
-        while is_running() {
+        let mut driver = Driver::new(self.shared.clock, None);
+        driver.interval_ns = PACE_NS;
+        driver.repeat(is_running, |_| {
             let key = self.log.begin();
             let give_up = self.shared.clock.now() + GIVE_UP_NS;
             let mut is_first = true;
@@ -112,8 +115,8 @@ impl Writer {
                 is_first = false;
                 pace.wait();
             }
-            pace.wait();
-        }
+            Ok(())
+        })?;
         Ok(self.log)
     }
 

@@ -11,12 +11,14 @@ use hdrhistogram::Histogram;
 use ledger::account::{Account, AccountFlags};
 use ledger::transfer::Transfer;
 
-use super::check;
-use crate::clock::{Clock, nanos};
+use crate::clock::Clock;
+use crate::driver::script::scatter;
+use crate::driver::session::{Session, failed};
+use crate::driver::{Driver, fill};
 use crate::error::BenchError;
 use crate::options::Options;
-use crate::payments::{self, failed, scatter};
 use crate::target::Target;
+use crate::worker::check_stopped;
 
 /// The account that every transfer in the books debits.
 pub(super) const BUSY_ACCOUNT: u128 = 1;
@@ -27,7 +29,7 @@ pub(super) const AMOUNT: u128 = 4;
 
 /// A client of the filled books.
 pub(super) struct Books<'a> {
-    client: LedgerClient,
+    session: Session,
     options: &'a Options,
     clock: Clock,
     stopped: &'a AtomicBool,
@@ -39,63 +41,49 @@ impl<'a> Books<'a> {
     /// Connects, and creates the accounts and this many transfers.
     pub(super) fn fill(
         target: &Target,
-        (options, transfers): (&'a Options, u64),
+        options: &'a Options,
+        transfers: u64,
         clock: Clock,
         stopped: &'a AtomicBool,
     ) -> Result<Self, BenchError> {
         let addresses: Vec<_> = target.nodes.iter().map(|node| node.base).collect();
-        let books = Self {
-            client: LedgerClient::connect(target.cluster, &addresses).map_err(failed)?,
-            options,
-            clock,
-            stopped,
-            sent: transfers,
-        };
+        let client = LedgerClient::connect(target.cluster, &addresses).map_err(failed)?;
+        let (session, go_on) = (Session::from(client), || check_stopped(stopped));
         let accounts = u64::from(options.accounts);
         let account = |id: u64| Account::new(id.into(), 1, 1).with_flags(AccountFlags::HISTORY);
-        let send = |accounts: &[Account]| books.client.create_accounts(accounts);
-        payments::create(1..accounts + 1, account, send, || check(stopped))?;
+        fill(&session, (1..=accounts).map(account), go_on)?;
         let transfer = |id: u64| Transfer {
             user_data_64: USER_DATA.into(),
             ..Transfer::new(id.into(), 1, 1)
                 .between(BUSY_ACCOUNT, u128::from(2 + scatter(id, accounts - 1)))
                 .with_amount(AMOUNT)
         };
-        let send = |transfers: &[Transfer]| books.client.create_transfers(transfers);
-        payments::create(1..transfers + 1, transfer, send, || check(stopped))?;
-        Ok(books)
+        fill(&session, (1..=transfers).map(transfer), go_on)?;
+        Ok(Self {
+            session,
+            options,
+            clock,
+            stopped,
+            sent: transfers,
+        })
     }
 
-    /// Returns the batch of payments that follows `sent` transfers. They go between any two accounts.
-    fn batch(&self, sent: u64) -> Vec<Transfer> {
-        let accounts = u64::from(self.options.accounts);
+    /// Offers payments between any two accounts for this long, and returns the latencies.
+    pub(super) fn pay(&mut self, time: Duration) -> Result<Histogram<u64>, BenchError> {
+        let (options, accounts) = (self.options, u64::from(self.options.accounts));
         let payment = |id: u64| {
-            let debit = scatter(id ^ self.options.seed, accounts);
+            let debit = scatter(id ^ options.seed, accounts);
             let credit = (debit + 1 + scatter(!id, accounts - 1)) % accounts;
             Transfer::new(id.into(), 1, 1)
                 .between(u128::from(1 + debit), u128::from(1 + credit))
                 .with_amount(AMOUNT)
         };
-        let ids = (sent + 1..).take(self.options.batch as usize);
-        ids.map(payment).collect()
-    }
-
-    /// Offers payments for this long, and records each batch's latency from the time it was due.
-    pub(super) fn pay(
-        &mut self,
-        time: Duration,
-        latencies: &mut Histogram<u64>,
-    ) -> Result<(), BenchError> {
-        let every = f64::from(self.options.batch) * 1e9 / self.options.rate.unwrap_or(1.0);
-        let mut sent = self.sent;
-        let batch = |elapsed| {
-            check(self.stopped)?;
-            let batch = (elapsed < nanos(time)).then(|| self.batch(sent));
-            sent += batch.as_ref().map_or(0, |batch| batch.len() as u64);
-            Ok(batch)
-        };
-        payments::offer((&self.client, self.clock), every as u64, batch, latencies)?;
-        self.sent = sent;
-        Ok(())
+        let requests_per_s = options.rate.unwrap_or(1.0) / f64::from(options.batch);
+        let driver = Driver::steady(self.clock, requests_per_s).lasting(time);
+        driver.latencies(&self.session, |_| {
+            let ids = (self.sent + 1..).take(options.batch as usize);
+            self.sent += u64::from(options.batch);
+            check_stopped(self.stopped).map(|()| ids.map(payment).collect())
+        })
     }
 }

@@ -18,8 +18,8 @@ use serde::Serialize;
 use zerocopy::{FromZeros, IntoBytes};
 
 use crate::clock::Clock;
+use crate::driver::script::scatter;
 use crate::error::BenchError;
-use crate::payments::scatter;
 use crate::reads::books::{AMOUNT, BUSY_ACCOUNT, USER_DATA};
 use crate::target::Target;
 

@@ -2,16 +2,17 @@
 
 use crate::clock::{Clock, nanos};
 use crate::error::BenchError;
-use crate::launcher::{Nodes, Process};
 use crate::options::Options;
 use crate::progress::Phase;
+use crate::testbed::{Cluster, Process, poll};
+use crate::worker::check_stopped;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 pub(super) const CLUSTER: u64 = 19;
@@ -44,46 +45,37 @@ struct Group {
 pub(crate) struct Fleet<'a> {
     /// The last command that was started.
     command: Option<Process>,
-    pub(crate) nodes: Nodes,
+    pub(crate) nodes: Cluster,
     /// The ids of the nodes that run the older binary.
     older: BTreeSet<u32>,
-    options: &'a Options,
     clock: Clock,
     pub(super) stopped: &'a AtomicBool,
 }
 
 impl<'a> Fleet<'a> {
     pub(super) fn found(
-        options: &'a Options,
+        options: &Options,
         older: Option<&Path>,
         clock: Clock,
         stopped: &'a AtomicBool,
     ) -> Result<Self, BenchError> {
-        let mut nodes = Nodes::new(options, CLUSTER)?;
+        let mut nodes = Cluster::new(options, CLUSTER)?;
         let newer = nodes.program.clone();
         nodes.program = older.unwrap_or(&newer).to_owned();
-        for node in 0..nodes.count() {
-            // The load would reach the default limit of older versions within seconds.
-            nodes.format(node, &["--transfers-max=2000000000"])?;
-        }
+        // The load would reach the default limit of older versions within seconds.
+        nodes.format_all(&["--transfers-max=2000000000"])?;
         nodes.program = newer;
-        let mut fleet = Self::of(nodes, options, clock, stopped);
+        let mut fleet = Self::of(nodes, clock, stopped);
         (1..=options.replicas).try_for_each(|node| fleet.start(node, older))?;
         Ok(fleet)
     }
 
     /// Takes over nodes that the caller formats and starts.
-    pub(crate) fn of(
-        nodes: Nodes,
-        options: &'a Options,
-        clock: Clock,
-        stopped: &'a AtomicBool,
-    ) -> Self {
+    pub(crate) fn of(nodes: Cluster, clock: Clock, stopped: &'a AtomicBool) -> Self {
         Self {
             command: None,
             nodes,
             older: BTreeSet::new(),
-            options,
             clock,
             stopped,
         }
@@ -91,7 +83,7 @@ impl<'a> Fleet<'a> {
 
     /// Returns the addresses of the running nodes.
     pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
-        let address = |node| self.nodes.target.address(node, 0);
+        let address = |node| self.nodes.address(node);
         self.nodes.running().map(address).collect()
     }
 
@@ -109,7 +101,7 @@ impl<'a> Fleet<'a> {
     /// Starts the node with this id, from the binary `older` if that is given. If the node is
     /// running, it is killed first.
     pub(super) fn start(&mut self, node: u32, older: Option<&Path>) -> Result<(), BenchError> {
-        let mut flags = self.options.start_flags.clone();
+        let mut flags = self.nodes.options.start_flags.clone();
         let is_timeout = |flag: &String| flag.starts_with("--election-timeout");
         self.older.remove(&node);
         if older.is_some() {
@@ -253,30 +245,22 @@ impl<'a> Fleet<'a> {
         missing: &str,
         mut look: impl FnMut(&mut Self) -> Option<T>,
     ) -> Result<T, BenchError> {
-        let deadline = self.clock.now() + nanos(TIMEOUT);
-        while self.clock.now() < deadline {
-            if let Some(found) = look(self) {
-                return Ok(found);
-            }
-            self.wait(POLL)?;
-        }
-        Err(BenchError::Late {
-            phase: Phase::Load,
-            limit: TIMEOUT,
-            missing: missing.to_owned(),
+        poll(TIMEOUT, POLL, || match look(self) {
+            Some(found) => Ok(Ok(found)),
+            None => self.check().map(|()| Err(missing.to_owned())),
         })
+    }
+
+    /// Fails if the run is stopped or a node has exited.
+    pub(crate) fn check(&mut self) -> Result<(), BenchError> {
+        check_stopped(self.stopped).and_then(|()| self.nodes.check(Phase::Load))
     }
 
     /// Waits for `time`. Fails if the run is stopped or a node exits meanwhile.
     pub(crate) fn wait(&mut self, time: Duration) -> Result<(), BenchError> {
         let end = self.clock.now().saturating_add(nanos(time));
         while let Some(left) = end.checked_sub(self.clock.now()) {
-            if self.stopped.load(Ordering::Relaxed) {
-                return Err(BenchError::Cancelled {
-                    during: Phase::Load,
-                });
-            }
-            self.nodes.check(Phase::Load)?;
+            self.check()?;
             std::thread::park_timeout(POLL.min(Duration::from_nanos(left)));
         }
         Ok(())

@@ -1,21 +1,13 @@
 //! The report of a rolling change, with the steps that were taken and the latencies that the client
 //! saw.
 
+use crate::driver::history::Record;
 use serde::Serialize;
 use std::fmt;
 
 /// A request counts as affected by a failover if it is scheduled within this time after a leader
 /// was killed. It waits for the election, or behind requests that did.
 const FAILOVER_NS: u64 = 2_000_000_000;
-
-/// The scheduled time, the reply time and the result of one request. Times are nanoseconds since
-/// the run began.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Sample {
-    pub(super) due: u64,
-    pub(super) answered: u64,
-    pub(super) is_created: bool,
-}
 
 /// One step of the change, such as starting or killing a node.
 #[derive(Clone, Debug, Serialize)]
@@ -51,30 +43,31 @@ pub struct RollReport {
 
 impl RollReport {
     pub(super) fn new(
-        (capacity, rate): (Option<f64>, f64),
+        capacity: Option<f64>,
+        rate: f64,
         transfers: u64,
-        samples: &[Sample],
+        samples: &[Record],
         events: Vec<Event>,
         faults: Vec<String>,
     ) -> Self {
         let began = events.first().map_or(u64::MAX, |event| event.at_ns);
-        let p99 = |counts: &dyn Fn(&Sample) -> bool| {
+        let p99 = |counts: &dyn Fn(&Record) -> bool| {
             let mut all: Vec<u64> = samples
                 .iter()
                 .filter(|one| counts(one))
-                .map(|one| one.answered - one.due)
+                .map(|one| one.ended - one.due)
                 .collect();
             all.sort_unstable();
             all.get(all.len() * 99 / 100)
                 .map_or(0.0, |nanos| *nanos as f64 / 1e6)
         };
-        let is_in_failover = |one: &Sample| {
+        let is_in_failover = |one: &Record| {
             let mut ends = events.iter().filter(|event| event.ends_leader);
-            ends.any(|end| one.answered >= end.at_ns && one.due < end.at_ns + FAILOVER_NS)
+            ends.any(|end| one.ended >= end.at_ns && one.due < end.at_ns + FAILOVER_NS)
         };
         let gaps = samples.windows(2).map(|pair| {
-            let since = pair[0].answered.max(pair[1].due);
-            (pair[1].answered - since, since)
+            let since = pair[0].ended.max(pair[1].due);
+            (pair[1].ended - since, since)
         });
         let (gap, gap_at_ns) = gaps.max().unwrap_or_default();
         Self {
@@ -83,12 +76,15 @@ impl RollReport {
             rate,
             transfers,
             requests: samples.len(),
-            failed: samples.iter().filter(|one| !one.is_created).count(),
+            failed: samples
+                .iter()
+                .filter(|one| !one.outcome.is_created())
+                .count(),
             gap_ms: gap as f64 / 1e6,
             gap_at_ns,
-            p99_before_ms: p99(&|one| one.answered < began),
-            p99_during_ms: p99(&|one| one.answered >= began),
-            p99_without_failovers_ms: p99(&|one| one.answered >= began && !is_in_failover(one)),
+            p99_before_ms: p99(&|one| one.ended < began),
+            p99_during_ms: p99(&|one| one.ended >= began),
+            p99_without_failovers_ms: p99(&|one| one.ended >= began && !is_in_failover(one)),
             worst_by_second_ms: worst_by_second(samples),
             events,
             faults,
@@ -103,12 +99,12 @@ impl RollReport {
     }
 }
 
-fn worst_by_second(samples: &[Sample]) -> Vec<u64> {
+fn worst_by_second(samples: &[Record]) -> Vec<u64> {
     let mut worst = Vec::new();
     for one in samples {
         let second = (one.due / 1_000_000_000) as usize;
         worst.resize(worst.len().max(second + 1), 0);
-        worst[second] = ((one.answered - one.due) / 1_000_000).max(worst[second]);
+        worst[second] = ((one.ended - one.due) / 1_000_000).max(worst[second]);
     }
     worst
 }
@@ -154,10 +150,12 @@ impl fmt::Display for RollReport {
 
 #[test]
 fn a_gap_is_time_in_which_somebody_waits() {
-    let sample = |(due, answered): (u64, u64)| Sample {
+    use crate::driver::history::Outcome;
+    let sample = |(due, ended): (u64, u64)| Record {
+        number: 0,
         due: due * 1_000_000,
-        answered: answered * 1_000_000,
-        is_created: due > 0,
+        ended: ended * 1_000_000,
+        outcome: [Outcome::Refused, Outcome::Created(1)][usize::from(due > 0)],
     };
     let samples = [(0, 2), (5_000, 5_700), (5_100, 5_710), (9_000, 9_003)].map(sample);
     let kill = Event {
@@ -165,7 +163,7 @@ fn a_gap_is_time_in_which_somebody_waits() {
         what: String::new(),
         ends_leader: true,
     };
-    let report = RollReport::new((None, 1.0), 4, &samples, vec![kill], Vec::new());
+    let report = RollReport::new(None, 1.0, 4, &samples, vec![kill], Vec::new());
     let figures = [
         report.gap_ms,
         report.p99_before_ms,

@@ -271,11 +271,6 @@ impl Cluster {
         })
     }
 
-    /// Makes the certificates of regions with these names, in the subfolder `tls` of `folder`.
-    pub fn certify_regions(&self, names: &[&str], folder: &Path) -> Result<(), BenchError> {
-        super::regions::certify(self.command(), names, folder)
-    }
-
     /// Runs `quorate start` for a node, with further flags.
     pub fn start(&mut self, node: usize, flags: &[&str]) -> Result<(), BenchError> {
         self.start_as(self.command(), node, flags)

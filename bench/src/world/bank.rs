@@ -1,18 +1,17 @@
 //! The clusters of the world benchmark: the regions and an optional decision cluster, with a
 //! measured delay between every two nodes.
 
-use crate::clock::{Clock, nanos};
+use crate::driver::session::Session;
 use crate::error::BenchError;
-use crate::launcher::{Nodes, make_folder, output};
 use crate::options::Options;
-use crate::ports::free_addresses;
 use crate::progress::Phase;
 use crate::relay::{Links, State};
 use crate::store::Store;
+use crate::testbed::{Cluster, MapEntry, PERIOD, Regions, make_folder, map_text, output, poll};
+use crate::worker::{check_stopped, in_parallel};
+use crate::world::WorldOptions;
 use crate::world::atlas::Atlas;
 use crate::world::dark::SITES;
-use crate::world::load::in_parallel;
-use crate::world::{WorldOptions, check_stopped};
 use engine::clock::SystemClock;
 use net::tigerbeetle::client::{self, Client};
 use rustix::process::Signal;
@@ -44,9 +43,9 @@ pub(crate) struct Region {
     pub(crate) sites: Vec<usize>,
     /// The address of each node's gateway.
     pub(crate) gateways: Vec<SocketAddr>,
-    /// The address of each node's peering port.
-    peerings: Vec<SocketAddr>,
-    nodes: Mutex<Nodes>,
+    /// The cluster's map, in which the other clusters have the addresses of relays.
+    map: Vec<MapEntry>,
+    nodes: Mutex<Cluster>,
     /// The stores of a cluster that will be lost and of its successor. Other clusters have none.
     pub(crate) stores: Vec<Store>,
     /// A flag that ends the sessions with the founding cluster when that is lost.
@@ -56,12 +55,43 @@ pub(crate) struct Region {
 }
 
 impl Region {
+    /// Chooses the addresses of a cluster, and opens the relays within it.
+    fn new(
+        options: &WorldOptions,
+        atlas: &Atlas,
+        placed: Placed,
+        cluster: u64,
+        folder: &Path,
+    ) -> Result<Self, BenchError> {
+        let options = Options {
+            replicas: placed.sites.len() as u32,
+            io: options.io,
+            program: options.program.clone(),
+            data_dir: Some(folder.to_owned()),
+            ..Options::default()
+        };
+        let mut nodes = Cluster::new(&options, cluster)?;
+        nodes.link(|from, to| atlas.round_trip_ms(placed.sites[from], placed.sites[to]))?;
+        Ok(Self {
+            name: placed.name,
+            cluster,
+            decides: placed.decides,
+            sites: placed.sites,
+            gateways: nodes.ports.iter().map(|ports| ports.gateway).collect(),
+            map: Vec::new(),
+            nodes: Mutex::new(nodes),
+            stores: Vec::new(),
+            is_gone: Arc::default(),
+            successor: OnceLock::new(),
+        })
+    }
+
     /// Returns the number of the ledger that holds the region's accounts.
     pub(crate) fn ledger(&self) -> u32 {
         1000 * self.cluster as u32
     }
 
-    pub(crate) fn nodes(&self) -> MutexGuard<'_, Nodes> {
+    pub(crate) fn nodes(&self) -> MutexGuard<'_, Cluster> {
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -74,49 +104,22 @@ impl Region {
 
     /// Drains the leadership from all nodes but the first, and waits until that one leads.
     fn pin_leader(&self, stopped: &AtomicBool) -> Result<(), BenchError> {
-        let (nodes, clock) = (self.nodes(), Clock::start());
+        let nodes = self.nodes();
         let others = Vec::from_iter((1..nodes.count()).map(|node| nodes.id(node).to_string()));
-        let at = format!("--at={}", nodes.target.nodes[0].base);
+        let at = format!("--at={}", nodes.address(0));
         let mut is_drained = others.is_empty();
-        while clock.now() < nanos(PIN_LIMIT) {
+        poll(PIN_LIMIT, Duration::from_millis(100), || {
             check_stopped(stopped)?;
             // The command fails while the nodes are starting.
             let rest = ["members", &at, "--timeout=10s", "--rest", &others.join(",")];
             is_drained = is_drained || output(nodes.command().args(rest))?.status.success();
-            if is_drained && nodes.leads(0) {
-                return Ok(());
-            }
-            std::thread::park_timeout(Duration::from_millis(100));
-        }
-        Err(BenchError::Late {
-            phase: Phase::Start,
-            limit: PIN_LIMIT,
-            missing: format!("the first node of {} to lead", self.name),
+            let leads = (is_drained && nodes.leads(0)).then_some(());
+            Ok(leads.ok_or_else(|| format!("the first node of {} to lead", self.name)))
         })
     }
 
-    /// Starts a formatted node. `bank` is the folder of the maps and the certificates.
-    pub(crate) fn start(&self, node: usize, bank: &Path) -> Result<(), BenchError> {
-        self.start_with(node, bank, &[])
-    }
-
-    /// Starts a formatted node with further flags.
-    pub(crate) fn start_with(
-        &self,
-        node: usize,
-        bank: &Path,
-        more: &[String],
-    ) -> Result<(), BenchError> {
-        let (bank, name) = (bank.display(), &self.name);
-        let gateway = format!("--tigerbeetle={}", self.gateways[node]);
-        let map = format!("--map={bank}/{name}.toml");
-        let tls = format!("--region-tls={bank}/tls/region-{name}");
-        let mut flags = [&[gateway, map, tls], more].concat();
-        let store = self.stores.get(usize::from(self.successor.get().is_some()));
-        flags.extend(store.map(|store| format!("--cold={}", store.address())));
-        let mut nodes = self.nodes();
-        let command = nodes.command();
-        nodes.start_as(command, node, &flags)
+    fn map_file(&self) -> String {
+        format!("{}.toml", self.name)
     }
 }
 
@@ -129,6 +132,8 @@ pub(crate) const SUSPENSE: u128 = 9;
 pub(crate) const DECISIONS: &str = "decisions";
 /// The time within which the first node of a pinned cluster must lead.
 const PIN_LIMIT: Duration = Duration::from_secs(60);
+/// The time that a node has to answer after its start.
+const START_LIMIT: Duration = Duration::from_secs(120);
 /// The time after which a customer leaves a gateway that may be dark.
 const DARK_RESEND: Duration = Duration::from_secs(1);
 /// The flags that keep the logs of the many nodes small.
@@ -149,6 +154,7 @@ pub(crate) struct Bank {
     pub(crate) regions: Vec<Region>,
     /// The relays between regions, whose ends are indexes into `regions`.
     links: Links,
+    maps: Regions,
     folder: TempDir,
     /// True if a customer must be able to leave a gateway that has stopped answering.
     has_dark_sites: bool,
@@ -160,11 +166,12 @@ impl Bank {
     /// Formats and starts all nodes. The cluster with the index `lost` gets a store.
     pub(crate) fn open(
         options: &WorldOptions,
-        (atlas, clusters): (&Atlas, Vec<Placed>),
+        atlas: &Atlas,
+        clusters: Vec<Placed>,
         lost: Option<usize>,
     ) -> Result<Self, BenchError> {
         let pinned = Vec::from_iter((0..clusters.len()).filter(|at| clusters[*at].pins_leader));
-        let bank = Self::format(options, (atlas, clusters), lost, false)?;
+        let bank = Self::format(options, atlas, clusters, lost, false)?;
         for region in &bank.regions {
             for (node, site) in region.sites.iter().enumerate() {
                 let mut flags = vec![format!("--location={}", atlas.name(*site))];
@@ -173,7 +180,7 @@ impl Bank {
                         .position(*site)
                         .map(|[north, east]| format!("--coordinates={north},{east}")),
                 );
-                region.start_with(node, bank.folder(), &flags)?;
+                bank.start(region, node, &flags)?;
             }
         }
         in_parallel(&pinned, |at| bank.regions[*at].pin_leader(&bank.stopped))?;
@@ -183,50 +190,91 @@ impl Bank {
     /// Writes the certificates and the maps, and formats all nodes.
     pub(crate) fn format(
         options: &WorldOptions,
-        (atlas, clusters): (&Atlas, Vec<Placed>),
+        atlas: &Atlas,
+        clusters: Vec<Placed>,
         lost: Option<usize>,
         ignores_variables: bool,
     ) -> Result<Self, BenchError> {
         let folder = make_folder(options.data_dir.as_deref())?;
+        let new = |(id, placed)| Region::new(options, atlas, placed, id, folder.path());
+        let mut regions: Vec<Region> = (1..).zip(clusters).map(new).collect::<Result<_, _>>()?;
+        (regions.iter()).for_each(|region| region.nodes().ignores_variables = ignores_variables);
+        if let Some(region) = lost.map(|at| &mut regions[at]) {
+            let store = || Store::new(None, Some(folder.path()), region.cluster);
+            region.stores = vec![store()?, store()?];
+        }
+        let names = Vec::from_iter(regions.iter().map(|one| one.name.as_str()));
+        let first = regions.first().ok_or(BenchError::Option {
+            option: "--regions",
+            given: "empty".to_owned(),
+            wanted: "one or more codes of countries",
+        })?;
+        let maps = Regions::new(first.nodes().command(), &names, Some(folder.path()))?;
         let mut bank = Self {
-            regions: regions(options, (atlas, clusters), folder.path())?,
+            regions,
             links: Links::default(),
+            maps,
             folder,
             has_dark_sites: options.has_dark_sites(),
             stopped: Arc::clone(&options.stopped),
         };
-        let folder = bank.folder.path().to_owned();
-        (bank.regions.iter())
-            .for_each(|region| region.nodes().ignores_variables = ignores_variables);
-        if let Some(region) = lost.map(|at| &mut bank.regions[at]) {
-            let store = || Store::new(None, Some(&folder), region.cluster);
-            region.stores = vec![store()?, store()?];
-        }
-        let names: Vec<&str> = bank.regions.iter().map(|one| one.name.as_str()).collect();
-        if let Some(first) = bank.regions.first() {
-            first.nodes().certify_regions(&names, &folder)?;
-        }
         for index in 0..bank.regions.len() {
             check_stopped(&bank.stopped)?;
-            let map = bank.map(index, atlas)?;
-            let region = &bank.regions[index];
-            let path = bank.map_of(region);
-            std::fs::write(&path, map).map_err(BenchError::file("writing", &path))?;
-            for node in 0..region.sites.len() {
-                region.nodes().format(node, &SEGMENT)?;
-            }
+            bank.regions[index].map = bank.link(index, atlas)?;
+            bank.regions[index].nodes().format_all(&SEGMENT)?;
         }
-        Ok(bank)
+        bank.write_maps().map(|()| bank)
     }
 
-    /// Returns the folder of the maps and the certificates.
+    /// Writes the map of every cluster. A restored cluster takes the place of the lost one.
+    pub(crate) fn write_maps(&self) -> Result<(), BenchError> {
+        self.regions.iter().try_for_each(|region| {
+            let mut map = region.map.clone();
+            for (entry, other) in map.iter_mut().zip(&self.regions) {
+                if let Some(successor) = other.successor.get() {
+                    (entry.cluster, entry.succeeds) = (*successor, vec![other.cluster]);
+                }
+            }
+            let text = map_text("patience = \"10s\"", &map);
+            self.maps.write_map(&region.map_file(), &text)
+        })
+    }
+
+    /// Starts a formatted node with further flags.
+    pub(crate) fn start(
+        &self,
+        region: &Region,
+        node: usize,
+        more: &[String],
+    ) -> Result<(), BenchError> {
+        let mut flags = self.maps.flags(&region.name, &region.map_file());
+        flags.push(format!("--tigerbeetle={}", region.gateways[node]));
+        flags.extend_from_slice(more);
+        let store = (region.stores).get(usize::from(region.successor.get().is_some()));
+        flags.extend(store.map(|store| format!("--cold={}", store.address())));
+        let mut nodes = region.nodes();
+        let command = nodes.command();
+        nodes.start_as(command, node, &flags)
+    }
+
+    /// Waits until a node that was started reports its groups.
+    pub(crate) fn await_answer(&self, region: &Region, node: usize) -> Result<(), BenchError> {
+        poll(START_LIMIT, 2 * PERIOD, || {
+            check_stopped(&self.stopped)?;
+            region.nodes().check(Phase::Start)?;
+            let groups = region.nodes().groups(node).map(drop);
+            Ok(groups.ok_or_else(|| format!("a node of {} does not answer", region.name)))
+        })
+    }
+
+    /// Returns the folder that holds the files of all clusters.
     pub(crate) fn folder(&self) -> &Path {
         self.folder.path()
     }
 
     /// Returns the path of a cluster's map.
     pub(crate) fn map_of(&self, region: &Region) -> PathBuf {
-        self.folder().join(format!("{}.toml", region.name))
+        self.maps.folder().join(region.map_file())
     }
 
     /// Lists the account ids of a region: two for the debts with each other region, its customers'
@@ -242,7 +290,7 @@ impl Bank {
     }
 
     /// Registers a customer's session with a region; `client` must be unique.
-    pub(crate) fn register(&self, at: usize, client: u128) -> Result<Client, BenchError> {
+    pub(crate) fn register(&self, at: usize, client: u128) -> Result<Session, BenchError> {
         let region = &self.regions[at];
         let (cluster, stopped) = match region.successor.get() {
             None if !region.stores.is_empty() => (region.cluster, &region.is_gone),
@@ -256,7 +304,7 @@ impl Bank {
         if self.has_dark_sites {
             (gateways, options.resend_after) = (&region.gateways, DARK_RESEND);
         }
-        Ok(Client::connect(gateways, options)?)
+        Ok(Client::connect(gateways, options)?.into())
     }
 
     /// Cuts a region off from all others, or connects it again.
@@ -271,7 +319,7 @@ impl Bank {
         let region = self.regions.last().expect("a bank has regions");
         (0..=region.sites.len() / 2).try_for_each(|node| match are_dead {
             true => region.nodes().kill(&[node]),
-            false => region.start(node, self.folder.path()),
+            false => self.start(region, node, &[]),
         })
     }
 
@@ -290,42 +338,29 @@ impl Bank {
         }
     }
 
-    /// Opens the relays from one region to all others, and returns its map file with their
-    /// addresses.
-    fn map(&mut self, from: usize, atlas: &Atlas) -> Result<String, BenchError> {
-        let mut map = "patience = \"10s\"\n".to_owned();
+    /// Opens the relays from one cluster to all others, and returns its map with their addresses.
+    fn link(&mut self, from: usize, atlas: &Atlas) -> Result<Vec<MapEntry>, BenchError> {
+        let mut map = Vec::new();
         for (to, region) in self.regions.iter().enumerate() {
-            let mut peering = Vec::new();
-            for (site, mut address) in region.sites.iter().zip(region.peerings.clone()) {
-                if to != from {
-                    let away = atlas.round_trip_ms(self.regions[from].sites[0], *site);
-                    address = self.links.open(from, to, address, 1, away)?;
+            let mut entry = MapEntry::of(&region.name, &region.nodes());
+            let peerings = region.sites.iter().zip(&mut entry.peering);
+            for (site, address) in peerings.filter(|_| to != from) {
+                let away = atlas.round_trip_ms(self.regions[from].sites[0], *site);
+                *address = self.links.open(from, to, *address, 1, away)?;
+            }
+            entry.decides = region.decides;
+            if !region.decides {
+                entry.ledgers = vec![region.ledger()..=region.ledger() + 999];
+                entry.suspense = vec![SUSPENSE];
+                let is_partner =
+                    |other: &&Region| !other.decides && other.cluster != region.cluster;
+                for other in self.regions.iter().filter(is_partner) {
+                    let row = |account| (other.name.clone(), vec![account]);
+                    entry.accounts_of.push(row(owed(other, region)[1]));
+                    entry.settlement.push(row(owed(region, other)[0]));
                 }
-                peering.push(format!("\"{address}\""));
             }
-            let (name, cluster, peering) = (&region.name, region.cluster, peering.join(", "));
-            map += &format!(
-                "\n[[region]]\nname = \"{name}\"\ncluster = {cluster}\npeering = [{peering}]\n"
-            );
-            if region.decides {
-                map += "decides = true\n";
-                continue;
-            }
-            let others = self
-                .regions
-                .iter()
-                .filter(|other| !other.decides && other.cluster != cluster);
-            let table = |account: &dyn Fn(&Region) -> u128| {
-                let line = |other: &Region| format!("{:?} = [{}]", other.name, account(other));
-                Vec::from_iter(others.clone().map(line)).join(", ")
-            };
-            let claims = table(&|other| owed(other, region)[1]);
-            let debts = table(&|other| owed(region, other)[0]);
-            let (first, last) = (region.ledger(), region.ledger() + 999);
-            map += &format!(
-                "ledgers = [\"{first}..{last}\"]\naccounts_of = {{ {claims} }}\n\
-                 settlement = {{ {debts} }}\nsuspense = [{SUSPENSE}]\n"
-            );
+            map.push(entry);
         }
         Ok(map)
     }
@@ -374,44 +409,4 @@ pub(crate) fn place(options: &WorldOptions, atlas: &Atlas) -> Result<Vec<Placed>
         placed.push(cluster(DECISIONS, sites, true));
     }
     Ok(placed)
-}
-
-/// Chooses the addresses of all clusters, and opens the relays within each.
-fn regions(
-    options: &WorldOptions,
-    (atlas, placed): (&Atlas, Vec<Placed>),
-    folder: &Path,
-) -> Result<Vec<Region>, BenchError> {
-    let region = |(
-        cluster,
-        Placed {
-            name,
-            sites,
-            decides,
-            ..
-        },
-    ): (u64, Placed)| {
-        let options = Options {
-            replicas: sites.len() as u32,
-            io: options.io,
-            program: options.program.clone(),
-            data_dir: Some(folder.to_owned()),
-            ..Options::default()
-        };
-        let mut nodes = Nodes::new(&options, cluster)?;
-        nodes.link(|from, to| atlas.round_trip_ms(sites[from], sites[to]))?;
-        Ok(Region {
-            name,
-            cluster,
-            decides,
-            gateways: free_addresses(sites.len())?,
-            peerings: free_addresses(sites.len())?,
-            sites,
-            nodes: Mutex::new(nodes),
-            stores: Vec::new(),
-            is_gone: Arc::default(),
-            successor: OnceLock::new(),
-        })
-    };
-    (1..).zip(placed).map(region).collect()
 }

@@ -15,11 +15,10 @@ use self::traffic::Traffic;
 pub use self::traffic::{CUSTOMERS, Tally};
 use crate::error::BenchError;
 use crate::options::Io;
-use crate::ports::{free_addresses, loopback};
-use crate::progress::Phase;
+use crate::testbed::{free_address, loopback};
+use crate::world::WorldOptions;
 use crate::world::atlas::Atlas;
 use crate::world::bank::{Bank, owed};
-use crate::world::{WorldOptions, check_stopped};
 
 const NODES: usize = 3;
 /// The countries of the regions, which are on three continents.
@@ -106,7 +105,8 @@ impl Demo {
         };
         let bank = Bank::format(
             &options,
-            (&atlas, super::bank::place(&options, &atlas)?),
+            &atlas,
+            super::bank::place(&options, &atlas)?,
             None,
             true,
         )?;
@@ -138,11 +138,7 @@ impl Demo {
         }
         firsts.into_iter().try_for_each(|at| self.start_node(at))?;
         for region in &self.bank.regions {
-            while region.nodes().groups(0).is_none() {
-                region.nodes().check(Phase::Load)?;
-                check_stopped(&self.bank.stopped)?;
-                std::thread::park_timeout(Duration::from_millis(20));
-            }
+            self.bank.await_answer(region, 0)?;
         }
         self.traffic.begin(&self.bank)
     }
@@ -183,7 +179,7 @@ impl Demo {
         let (region, flags) = (&self.bank.regions[node / NODES], &self.nodes[node].flags);
         match self.is_running(node) {
             true => Ok(()),
-            false => region.start_with(node % NODES, self.folder(), flags),
+            false => self.bank.start(region, node % NODES, flags),
         }
     }
 
@@ -225,7 +221,7 @@ fn node(
         let claim =
             UdpSocket::bind(usual).and_then(|claim| TcpListener::bind(usual).and(Ok(claim)));
         let claimed = claim.map(|claim| claims.push(claim));
-        claimed.map_or_else(|_| free_addresses(1).map(|free| free[0]), |()| Ok(usual))
+        claimed.map_or_else(|_| free_address(), |()| Ok(usual))
     };
     let (api, console, site) = (port(API_PORT)?, port(CONSOLE_PORT)?, region.sites[place]);
     // A city's second site has a suffix such as "-b".
@@ -245,7 +241,7 @@ fn node(
             place + 1
         ),
         region: at / NODES,
-        address: region.nodes().target.nodes[place].base,
+        address: region.nodes().address(place),
         api,
         console,
         city,

@@ -2,18 +2,20 @@
 //! others.
 
 use crate::clock::{Clock, nanos};
+use crate::driver::Driver;
+use crate::driver::history::{Outcome, Record, Request};
+use crate::driver::session::{Session, ended};
 use crate::error::BenchError;
 use crate::options::Arrival;
 use crate::schedule::Schedule;
+use crate::worker::{check_stopped, in_parallel};
+use crate::world::WorldOptions;
 use crate::world::bank::{Bank, PAYEE, PAYER, Region, owed};
 use crate::world::loss::Loss;
 use crate::world::outage::{Failure, Planned};
-use crate::world::{WorldOptions, check_stopped};
 use ledger::account::Account;
-use ledger::status::{CreateAccountStatus, CreateTransferStatus};
 use ledger::transfer::{Transfer, TransferFlags};
-use net::tigerbeetle::client::{Client, ClientError};
-use net::tigerbeetle::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::Duration;
@@ -91,9 +93,10 @@ pub(crate) fn run(
     let loads = in_parallel(&keepers, |from| sessions(options, bank, *from, &keepers))?;
     let loads = Vec::from_iter(loads.into_iter().flatten());
     let begin = clock.now();
+    let period = &(begin..begin + nanos(options.duration));
 
     thread::scope(|scope| {
-        let start = |load| scope.spawn(move || pay(bank, load, begin, clock));
+        let start = |load| scope.spawn(move || pay(bank, load, period.clone(), clock));
         let sessions: Vec<_> = loads.into_iter().map(start).collect();
         let loss = disturb(bank, outages, begin, clock).inspect_err(|_| {
             // No successor will come, so the sessions that wait for one must fail.
@@ -139,28 +142,12 @@ fn disturb(
 /// One session, with its schedule and the regions between which it pays.
 #[derive(Debug)]
 struct Load {
-    customer: Client,
+    customer: Session,
     from: usize,
     to: usize,
     /// A number that identifies the session, and is the upper half of its payments' ids.
-    place: u64,
-    /// The end of the load, in nanoseconds since its start.
-    end: u64,
+    number: u64,
     due: Schedule,
-}
-
-/// Does the work for each item on a thread of its own, because it mostly waits for distant sites.
-pub(super) fn in_parallel<T: Sync, R: Send>(
-    items: &[T],
-    work: impl Fn(&T) -> Result<R, BenchError> + Sync,
-) -> Result<Vec<R>, BenchError> {
-    thread::scope(|scope| {
-        let threads = Vec::from_iter(items.iter().map(|item| scope.spawn(|| work(item))));
-        let ended = threads.into_iter().map(|thread| thread.join());
-        ended
-            .map(|result| result.map_err(|_| BenchError::Thread { thread: "customer" })?)
-            .collect()
-    })
 }
 
 /// Registers the sessions of one region, before the measurement starts.
@@ -183,15 +170,14 @@ fn sessions(
         // The regions take turns too, because they would otherwise all need the processors at once.
         let (regions, rate) = (keepers.len() as u32, rate / sharing as f64);
         let turn = (session % sharing) as u32 * regions + from as u32;
-        let place = (from as u64) << 32 | session;
+        let number = (from as u64) << 32 | session;
         loads.push(Load {
-            customer: bank.register(from, u128::from(place) + (1 << 64))?,
+            customer: bank.register(from, u128::from(number) + (1 << 64))?,
             from,
             // Each session pays only one region, so that a region that is cut off delays no
             // payments to others.
             to: payees[session as usize % payees.len()],
-            place,
-            end: nanos(options.duration),
+            number,
             due: Schedule::new(0, turn, sharing as u32 * regions, Arrival::Uniform, rate),
         });
     }
@@ -209,77 +195,64 @@ fn wait(bank: &Bank, clock: Clock, until: u64) -> Result<(), BenchError> {
     }
 }
 
-fn pay(bank: &Bank, mut load: Load, begin: u64, clock: Clock) -> Result<Vec<Payment>, BenchError> {
-    let (from, to, place) = (load.from, load.to, load.place);
-    let region = &bank.regions[from];
-    let mut payments = Vec::new();
-    while load.due.peek() < load.end {
-        wait(bank, clock, begin + load.due.peek())?;
-        let (first, mut events) = (payments.len(), Vec::new());
-        let until = (clock.now() - begin + 1).min(load.end);
-        while load.due.peek() < until && payments.len() < first + BATCH_MAX {
-            let id = u128::from(place) << 64 | (payments.len() as u128 + 1) << 4;
-            events.extend(transfers(id, region, &bank.regions[to]));
-            payments.push(Payment {
-                id,
-                from,
-                to,
-                due_ns: load.due.take(),
-                latency_ns: 0,
-                is_created: false,
-            });
-        }
-        let statuses = match load.customer.create(CREATE_TRANSFERS, &events) {
-            // The region is lost, so these payments stay unconfirmed.
-            Err(ClientError::Stopped) if region.is_gone.load(Ordering::Relaxed) => {
+fn pay(
+    bank: &Bank,
+    mut load: Load,
+    period: Range<u64>,
+    clock: Clock,
+) -> Result<Vec<Payment>, BenchError> {
+    let (from, to, session, begin) = (load.from, load.to, u128::from(load.number), period.start);
+    let (region, mut payments) = (&bank.regions[from], Vec::new());
+    let id = |number: u64| session << 64 | u128::from(number + 1) << 4;
+    let send = |requests: &[Request]| {
+        let of_request = |one: &Request| transfers(id(one.number), region, &bank.regions[to]);
+        let events = Vec::from_iter(requests.iter().flat_map(of_request));
+        match load.customer.submit(&events) {
+            // The region is lost, so these payments stay in doubt.
+            Err(error @ BenchError::Cancelled { .. }) if region.is_gone.load(Ordering::Relaxed) => {
                 region.successor.wait();
-                load.customer = bank.register(from, u128::from(place) + (1 << 64))?;
-                continue;
+                load.customer = bank.register(from, session + (1 << 64))?;
+                Ok(ended(Err(error)))
             }
-            statuses => statuses?,
-        };
-        let (answered, created) = (clock.now() - begin, CreateTransferStatus::Created.number());
-        let each = statuses.chunks(events.len() / (payments.len() - first));
-        for (payment, statuses) in payments[first..].iter_mut().zip(each) {
-            payment.latency_ns = answered.saturating_sub(payment.due_ns);
-            payment.is_created = statuses.iter().all(|status| *status == created);
+            reply => Ok(ended(Ok(reply?))),
         }
-    }
-    Ok(payments)
+    };
+    let record = |record: Record| {
+        let is_answered = record.outcome != Outcome::InDoubt;
+        payments.push(Payment {
+            id: id(record.number),
+            from,
+            to,
+            due_ns: record.due - begin,
+            latency_ns: (record.ended - record.due) * u64::from(is_answered),
+            is_created: record.outcome.is_created(),
+        });
+    };
+    let mut driver = Driver::new(clock, Some(load.due));
+    (driver.period, driver.merged_max, driver.tolerates_doubt) = (period, BATCH_MAX, true);
+    driver.run(|| !bank.stopped.load(Ordering::Relaxed), send, record)?;
+    check_stopped(&bank.stopped).map(|()| payments)
 }
 
 fn open_accounts(bank: &Bank, at: usize) -> Result<(), BenchError> {
-    let region = &bank.regions[at];
-    let account = |id: u128| Account::new(id, region.ledger(), 1);
-    let accounts: Vec<Account> = bank.accounts(at).into_iter().map(account).collect();
-    let mut customer = bank.register(at, 1)?;
-    let statuses = customer.create(CREATE_ACCOUNTS, &accounts)?;
-    let created = CreateAccountStatus::Created.number();
-    match statuses.into_iter().find(|status| *status != created) {
-        None => Ok(()),
-        Some(status) => Err(BenchError::AccountRefused {
-            node: 1,
-            group: 0,
-            status,
-        }),
-    }
+    let account = |id: u128| Account::new(id, bank.regions[at].ledger(), 1);
+    let accounts = Vec::from_iter(bank.accounts(at).into_iter().map(account));
+    bank.register(at, 1)?.create(&accounts).map(drop)
 }
 
 /// Repeats a payment until it succeeds, because regions need a moment to connect after their start.
 fn meet(bank: &Bank, from: usize, to: usize) -> Result<(), BenchError> {
     let region = &bank.regions[from];
     let client = (2 << 64) + ((from as u128) << 32 | to as u128);
-    let mut customer = bank.register(from, client)?;
+    let customer = bank.register(from, client)?;
     let mut statuses = Vec::new();
     for attempt in 0..20_u128 {
         let id = FIRST + (client << 16) % FIRST + attempt * 16;
-        statuses = customer.create(CREATE_TRANSFERS, &transfers(id, region, &bank.regions[to]))?;
-        if statuses
-            .iter()
-            .all(|status| *status == CreateTransferStatus::Created.number())
-        {
+        let results = customer.submit(&transfers(id, region, &bank.regions[to]))?;
+        if Outcome::of(&results).is_created() {
             return Ok(());
         }
+        statuses = results.iter().map(|result| result.status.get()).collect();
     }
     Err(BenchError::Option {
         option: "--world",

@@ -5,15 +5,13 @@
 //! ```
 
 use crate::backup_age::Watcher;
-use crate::clock::{Clock, nanos};
+use crate::clock::Clock;
 use crate::error::BenchError;
-use crate::launcher::report_of;
-use crate::progress::Phase;
+use crate::testbed::report_of;
+use crate::worker::check_stopped;
 use crate::world::bank::{Bank, Region, SEGMENT};
-use crate::world::check_stopped;
 use crate::world::load::transfers;
 use crate::world::page::WorldReport;
-use net::tigerbeetle::operation::CREATE_TRANSFERS;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -24,9 +22,7 @@ use std::time::Duration;
 const SUCCESSOR: u64 = 1_000;
 /// The id of the transfer that shows that the restored region takes local payments.
 const PROBE: u128 = 1 << 100;
-/// The size of the largest map that nodes accept.
-const MAP_BYTES_MAX: u64 = 1 << 20;
-/// The time that the backup has to reach the load, and that a node has to start.
+/// The time that the backup has to reach the load.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The course of a loss and of its recovery.
@@ -85,9 +81,7 @@ impl Loss {
         nodes.kill(&all)?;
         let killed = clock.now() - begin;
         region.is_gone.store(true, Ordering::Relaxed);
-        for folder in all.into_iter().map(|node| nodes.folder_of(node)) {
-            std::fs::remove_dir_all(&folder).map_err(BenchError::file("removing", &folder))?;
-        }
+        all.into_iter().try_for_each(|node| nodes.wipe(node))?;
         Ok(Self {
             region: region.name.clone(),
             at,
@@ -110,26 +104,16 @@ impl Loss {
         self.period[0] = times[0].saturating_sub(clock.unix_ns(begin));
         self.lost_s = self.period[1].saturating_sub(self.period[0]) as f64 / 1e9;
         let old = lost.cluster;
-        for path in bank.regions.iter().map(|region| bank.map_of(region)) {
-            let map = wal::whole_file::read(&path, MAP_BYTES_MAX);
-            let map = map.map_err(BenchError::file("reading", &path))?;
-            let new = format!("cluster = {SUCCESSOR}\nsucceeds = {old}\n");
-            let map = String::from_utf8_lossy(&map).replace(&format!("cluster = {old}\n"), &new);
-            std::fs::write(&path, map).map_err(BenchError::file("writing", &path))?;
-        }
         lost.successor.get_or_init(|| SUCCESSOR);
-        restart(bank, lost, clock)?;
+        bank.write_maps()?;
+        restart(bank, lost)?;
         if !lost.decides {
-            let mut customer = bank.register(self.at, 4 << 64)?;
-            let statuses = customer.create(CREATE_TRANSFERS, &transfers(PROBE, lost, lost))?;
-            if statuses != [ledger::status::CreateTransferStatus::Created.number()] {
-                let cause = std::io::Error::other(format!("it answered {statuses:?}"));
-                return Err(BenchError::io("paying in the restored region")(cause));
-            }
+            let customer = bank.register(self.at, 4 << 64)?;
+            customer.create(&transfers(PROBE, lost, lost))?;
         }
         self.serves_s = seconds();
         let mut others = bank.regions.iter().filter(|other| other.cluster != old);
-        others.try_for_each(|other| restart(bank, other, clock))?;
+        others.try_for_each(|other| restart(bank, other))?;
         self.reconcile(bank)?;
         self.reconciled_s = seconds();
         Ok(())
@@ -141,7 +125,7 @@ impl Loss {
         let mut command = lost.nodes().command();
         command.args(["reconcile", "--map"]).arg(bank.map_of(lost));
         for region in &bank.regions {
-            let address = region.nodes().target.address(0, 0);
+            let address = region.nodes().address(0);
             command.arg(format!("--region={}={address}", region.name));
         }
         let report = report_of(&mut command)?;
@@ -162,25 +146,13 @@ impl Loss {
 }
 
 /// Starts a cluster's nodes one after the other, each when the previous one answers.
-fn restart(bank: &Bank, region: &Region, clock: Clock) -> Result<(), BenchError> {
+fn restart(bank: &Bank, region: &Region) -> Result<(), BenchError> {
     for node in 0..region.sites.len() {
         if region.nodes().running().any(|running| running == node) {
             region.nodes().stop(&[node])?;
         }
-        region.start(node, bank.folder())?;
-        let deadline = clock.now() + nanos(TIMEOUT);
-        while region.nodes().groups(node).is_none() {
-            check_stopped(&bank.stopped)?;
-            region.nodes().check(Phase::Start)?;
-            if clock.now() > deadline {
-                return Err(BenchError::Late {
-                    phase: Phase::Start,
-                    limit: TIMEOUT,
-                    missing: format!("a node of {} does not answer", region.name),
-                });
-            }
-            std::thread::park_timeout(Duration::from_millis(20));
-        }
+        bank.start(region, node, &[])?;
+        bank.await_answer(region, node)?;
     }
     Ok(())
 }

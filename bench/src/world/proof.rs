@@ -2,23 +2,20 @@
 //! or is absent, and the debts between regions match. After a loss, a partial payment must be listed
 //! and in suspense.
 
+use crate::driver::audit::{Audit, Sent};
+use crate::driver::history::Outcome;
 use crate::error::BenchError;
-use crate::proof::as_sent;
+use crate::worker::check_stopped;
 use crate::world::bank::{Bank, SUSPENSE, owed};
-use crate::world::check_stopped;
 use crate::world::load::{Payment, transfers};
 use crate::world::loss::Loss;
 use ledger::account::Account;
 use ledger::transfer::Transfer;
-use net::tigerbeetle::operation::{LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS};
 use std::time::Duration;
-use zerocopy::little_endian::U128;
 
 /// The largest number of checks for open transactions, which normally end within seconds.
 const CHECKS: u32 = 240;
 const POLL: Duration = Duration::from_millis(250);
-/// The number of transfers that are looked up and compared at a time.
-const LOOKUPS_MAX: usize = 8_000;
 
 /// The accounts and transfers of a region after the load.
 struct Books {
@@ -139,9 +136,8 @@ fn look(
 ) -> Result<Books, BenchError> {
     let region = &bank.regions[at];
     let client = (3 << 64) + at as u128;
-    let mut customer = bank.register(at, client)?;
-    let ids: Vec<U128> = bank.accounts(at).into_iter().map(U128::new).collect();
-    let accounts: Vec<Account> = customer.request(LOOKUP_ACCOUNTS, &ids)?;
+    let customer = bank.register(at, client)?;
+    let accounts = customer.lookup_accounts(&bank.accounts(at))?;
     if (accounts.iter()).any(|one| one.debits_pending != 0 || one.credits_pending != 0) {
         faults.push(format!("{}: an account has a pending amount", region.name));
     }
@@ -154,29 +150,18 @@ fn look(
         ));
     }
     let sent = |one: &Payment| transfers(one.id, &bank.regions[one.from], &bank.regions[one.to]);
-    let mut own = (payments.iter().flat_map(sent)).filter(|one| one.ledger == region.ledger());
-    let (mut stored, mut altered) = (Vec::new(), 0);
-    loop {
-        check_stopped(&bank.stopped)?;
-        let wanted: Vec<Transfer> = own.by_ref().take(LOOKUPS_MAX).collect();
-        if wanted.is_empty() {
-            break;
-        }
-        let ids: Vec<U128> = wanted.iter().map(|one| one.id).collect();
-        let found: Vec<Transfer> = customer.request(LOOKUP_TRANSFERS, &ids)?;
-        // A lookup keeps the order of its ids.
-        let mut rest = wanted.into_iter();
-        for row in &found {
-            altered += usize::from(rest.find(|one| one.id == row.id) != Some(as_sent(row)));
-            stored.push(row.id.get());
-        }
-    }
-    if altered > 0 {
-        let name = &region.name;
-        faults.push(format!(
-            "{name}: {altered} transfers are not stored as they were sent"
-        ));
-    }
+    let own = (payments.iter().flat_map(sent)).filter(|one| one.ledger == region.ledger());
+    // Whether a transfer must be there depends on the other region too, so `judge` decides that.
+    let history = (0..).zip(own).map(|(number, transfer)| Sent {
+        number,
+        outcome: Outcome::InDoubt,
+        transfers: vec![transfer],
+    });
+    let (audit, mut stored) = (Audit::new([]), Vec::new());
+    let keep = |_: &Sent, rows: &[Transfer]| stored.extend(rows.iter().map(|row| row.id.get()));
+    audit.check_requests(&customer, history, || check_stopped(&bank.stopped), keep)?;
+    let named = |fault| format!("{}: {fault}", region.name);
+    faults.extend(audit.faults().into_iter().map(named));
     stored.sort_unstable();
     Ok(Books {
         at,

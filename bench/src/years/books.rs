@@ -3,18 +3,20 @@
 
 use std::ops::Range;
 
-use engine::{LedgerClient, LedgerClientError, Pending};
 use hdrhistogram::Histogram;
 use ledger::account::{Account, AccountFlags};
 use ledger::filter::AccountFilter;
-use ledger::status::CreateResult;
-use ledger::status::CreateTransferStatus::{Created, Exists};
+use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transfer::Transfer;
-use zerocopy::{FromBytes, FromZeros, Immutable, KnownLayout, Unaligned};
+use net::tigerbeetle::operation::GET_ACCOUNT_BALANCES;
+use zerocopy::FromZeros;
 
 use crate::clock::Clock;
+use crate::driver::audit::as_sent;
+use crate::driver::script::scatter;
+use crate::driver::session::{Session, failed};
+use crate::driver::{Driver, fill};
 use crate::error::BenchError;
-use crate::payments::{self, TIMEOUT, failed, scatter};
 
 /// The number of rows in a chapter.
 pub(super) const CHAPTER: u64 = 1 << 16;
@@ -31,11 +33,11 @@ pub(super) const HOLDS: u64 = 5_000;
 
 /// The transfers in each batch of payments, which are offered at 50,000 a second.
 const BATCH: u64 = 50;
-const BATCH_EVERY_NS: u64 = 1_000_000;
+const BATCHES_PER_S: f64 = 1_000.0;
 
 /// A client of a check's ledger.
 pub(super) struct Books {
-    pub(super) client: LedgerClient,
+    pub(super) session: Session,
     has_random_ids: bool,
     /// The number of the next transfer.
     pub(super) next: u64,
@@ -43,11 +45,18 @@ pub(super) struct Books {
     posted: u64,
 }
 
-fn answer<T>(call: Result<Pending<T>, LedgerClientError>) -> Result<Vec<T>, BenchError>
-where
-    T: FromBytes + Immutable + KnownLayout + Unaligned + Clone,
-{
-    call.and_then(|call| call.wait_for(TIMEOUT)).map_err(failed)
+/// Returns the pace of the payments, which begins at this moment.
+pub(super) fn steady(clock: Clock) -> Driver {
+    Driver::steady(clock, BATCHES_PER_S)
+}
+
+/// Fails unless these are the results of transfers that existed already.
+pub(super) fn all_exist(results: &[CreateResult]) -> Result<(), BenchError> {
+    let exists = Some(CreateTransferStatus::Exists);
+    match results.iter().find(|it| it.transfer_status() != exists) {
+        Some(other) => Err(failed(format!("an event got the status {}", other.status))),
+        None => Ok(()),
+    }
 }
 
 fn require(holds: bool, otherwise: &str) -> Result<(), BenchError> {
@@ -56,21 +65,20 @@ fn require(holds: bool, otherwise: &str) -> Result<(), BenchError> {
 
 impl Books {
     /// Creates the accounts.
-    pub(super) fn open(client: LedgerClient, has_random_ids: bool) -> Result<Self, BenchError> {
+    pub(super) fn open(session: Session, has_random_ids: bool) -> Result<Self, BenchError> {
         let account = |id: u64| Account::new(id.into(), 1, 1).with_flags(AccountFlags::HISTORY);
-        let send = |accounts: &[Account]| client.create_accounts(accounts);
-        payments::create(1..ACCOUNTS + 1, account, send, || Ok(()))?;
+        fill(&session, (1..=ACCOUNTS).map(account), || Ok(()))?;
         Ok(Self {
-            client,
+            session,
             has_random_ids,
             next: 0,
             posted: 0,
         })
     }
 
-    /// Returns the same books for another client.
-    pub(super) const fn through(&self, client: LedgerClient) -> Self {
-        Self { client, ..*self }
+    /// Returns the same books for another session.
+    pub(super) const fn through(&self, session: Session) -> Self {
+        Self { session, ..*self }
     }
 
     fn id(&self, number: u64) -> u128 {
@@ -83,7 +91,7 @@ impl Books {
         }
     }
 
-    fn transfer(&self, number: u64) -> Transfer {
+    pub(super) fn transfer(&self, number: u64) -> Transfer {
         let (debit, apart) = (
             scatter(number, ACCOUNTS - 1),
             scatter(!number, ACCOUNTS - 2),
@@ -111,46 +119,35 @@ impl Books {
         post.with_amount(u128::MAX)
     }
 
-    /// Sends transfers as fast as possible until there are `end`, and calls `look` before each batch.
+    /// Sends transfers as fast as possible until there are `end`, and keeps calling `look` meanwhile.
     pub(super) fn fill(&mut self, end: u64, mut look: impl FnMut()) -> Result<(), BenchError> {
-        let send = |transfers: &[Transfer]| self.client.create_transfers(transfers);
         let go_on = || {
             look();
             Ok(())
         };
-        payments::create(self.next..end, |it| self.transfer(it), send, go_on)?;
+        let transfers = (self.next..end).map(|number| self.transfer(number));
+        fill(&self.session, transfers, go_on)?;
         self.next = self.next.max(end);
         Ok(())
     }
 
-    /// Offers 50,000 transfers a second while `goes_on` returns true for the nanoseconds since the
-    /// beginning, and returns their latencies. Every 200th batch also posts an old hold if `posts` is set.
+    /// Sends batches at the driver's pace, and returns their latencies. Every 200th batch also posts
+    /// an old hold if `posts` is set.
     pub(super) fn pay(
         &mut self,
-        (client, clock): (&LedgerClient, Clock),
+        session: &Session,
+        driver: &Driver,
         posts: bool,
-        goes_on: impl Fn(u64) -> bool,
     ) -> Result<Histogram<u64>, BenchError> {
-        let mut latencies = Histogram::new(3).expect("three digits are allowed");
-        let batch = |elapsed: u64| {
+        driver.latencies(session, |nth| {
             let numbers = self.next..self.next + BATCH;
             let mut batch = Vec::from_iter(numbers.map(|number| self.transfer(number)));
             self.next += BATCH;
-            if posts && elapsed.is_multiple_of(200 * BATCH_EVERY_NS) {
+            if posts && nth.is_multiple_of(200) {
                 batch.push(self.post());
             }
-            Ok(goes_on(elapsed).then_some(batch))
-        };
-        payments::offer((client, clock), BATCH_EVERY_NS, batch, &mut latencies)?;
-        Ok(latencies)
-    }
-
-    /// Sends one batch after the other while `goes_on` returns true, which survives elections.
-    pub(super) fn keep_paying(&mut self, goes_on: impl Fn() -> bool) -> Result<(), BenchError> {
-        while goes_on() {
-            self.fill(self.next + 4 * BATCH, || ())?;
-        }
-        Ok(())
+            Ok(batch)
+        })
     }
 
     /// Sends this many transfers between accounts with ids up to `accounts`.
@@ -160,8 +157,8 @@ impl Books {
             let transfer = Transfer::new(self.id(number), 1, 1).between(debit, debit + 1);
             transfer.with_amount(scatter(!number, 1_000_000).into())
         };
-        let send = |transfers: &[Transfer]| self.client.create_transfers(transfers);
-        payments::create(self.next..self.next + count, transfer, send, || Ok(()))?;
+        let numbers = self.next..self.next + count;
+        fill(&self.session, numbers.map(transfer), || Ok(()))?;
         self.next += count;
         Ok(())
     }
@@ -169,19 +166,7 @@ impl Books {
     /// Sends these transfers again, and fails unless all answer `exists`.
     pub(super) fn repeat(&self, numbers: impl Iterator<Item = u64>) -> Result<(), BenchError> {
         let transfers = Vec::from_iter(numbers.map(|number| self.transfer(number)));
-        transfers.chunks(1_000).try_for_each(|batch| {
-            payments::expect(self.client.create_transfers(batch).map_err(failed)?, Exists)
-        })
-    }
-
-    /// Sends these transfers again, each in a call of its own, and does not wait for the answers.
-    pub(super) fn begin_repeats(
-        &self,
-        client: &LedgerClient,
-        numbers: impl Iterator<Item = u64>,
-    ) -> Result<Vec<Pending<CreateResult>>, BenchError> {
-        let send = |number| client.create_transfers(&[self.transfer(number)]);
-        numbers.map(|number| send(number).map_err(failed)).collect()
+        (transfers.chunks(1_000)).try_for_each(|batch| all_exist(&self.session.submit(batch)?))
     }
 
     /// Fails unless a lookup finds these transfers as they were sent, and returns them.
@@ -191,15 +176,9 @@ impl Books {
     ) -> Result<Vec<Transfer>, BenchError> {
         let sent = Vec::from_iter(numbers.map(|number| self.transfer(number)));
         let ids = Vec::from_iter(sent.iter().map(|it| it.id.get()));
-        let found = answer(self.client.lookup_transfers(&ids))?;
-        let unstamped = found.iter().map(|it| Transfer {
-            timestamp: 0.into(),
-            ..*it
-        });
-        require(
-            unstamped.eq(sent),
-            "a lookup has other transfers than were sent",
-        )?;
+        let found = self.session.lookup_transfers(&ids)?;
+        let are_equal = found.iter().map(as_sent).eq(sent);
+        require(are_equal, "a lookup has other transfers than were sent")?;
         Ok(found)
     }
 
@@ -209,7 +188,7 @@ impl Books {
         let mut filter = AccountFilter::new_zeroed();
         (filter.account_id, filter.limit) = (RARE_ACCOUNT.into(), 1_000.into());
         filter.flags = (AccountFilter::DEBITS | AccountFilter::CREDITS).into();
-        let statement = answer(self.client.account_transfers(&filter))?;
+        let statement = self.session.statement(filter)?;
         let numbers = (HOLDS..RARE_UNTIL).filter(|number| number.is_multiple_of(RARE_EVERY));
         // Batches that were in flight together may have been applied in another order.
         let mut expected = self.look_up(numbers)?;
@@ -219,7 +198,11 @@ impl Books {
             *sum += it.amount.get();
             Some(*sum)
         });
-        let balances = answer(self.client.account_balances(&filter))?;
+        let balances = self
+            .session
+            .call(GET_ACCOUNT_BALANCES, &[filter], |client| {
+                client.account_balances(&filter)
+            })?;
         let balances = balances.iter().map(|it| it.debits_posted.get());
         require(balances.eq(sums), "a past balance is wrong")?;
         Ok(statement)
@@ -232,10 +215,7 @@ impl Books {
         let sample = (0..200).map(|nth| numbers.start + scatter(nth, length));
         self.repeat(sample.clone())?;
         let post = [self.post()];
-        payments::expect(
-            self.client.create_transfers(&post).map_err(failed)?,
-            Created,
-        )?;
+        self.session.create(&post)?;
         Ok([self.look_up(sample)?, self.statement()?].concat())
     }
 }

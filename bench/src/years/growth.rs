@@ -5,8 +5,8 @@ use ledger::account::Account;
 use super::Run;
 use super::books::{Books, CHAPTER};
 use super::site::{Footprint, KEPT_EVERY, Site};
+use crate::driver::fill;
 use crate::error::BenchError;
-use crate::payments::{self, failed};
 use crate::text::{bytes, duration, grouped, short};
 
 const SECOND: u64 = 1_000_000_000;
@@ -102,7 +102,7 @@ fn restart_ns(run: &Run<'_>, site: &mut Site, books: &mut Books) -> Result<u64, 
 
 pub(super) fn rising(run: &mut Run<'_>) -> Result<(), BenchError> {
     let mut site = open(run, true, "")?;
-    let mut books = Books::open(site.client()?, false)?;
+    let mut books = Books::open(site.session()?, false)?;
     let (step, mut peak, mut measured) = (run.size / 40, Footprint::default(), Vec::new());
     for nth in 1..=40 {
         let end = (nth * step).max(books.next + step / 2);
@@ -168,7 +168,7 @@ pub(super) fn random(run: &mut Run<'_>) -> Result<(), BenchError> {
     let cache = format!("--history-cache={}", run.size * 13 + (64 << 20));
     for (has_random_ids, tenths) in [(false, 2), (true, 10)] {
         let site = open(run, false, &cache)?;
-        let mut books = Books::open(site.client()?, has_random_ids)?;
+        let mut books = Books::open(site.session()?, has_random_ids)?;
         for nth in 1..=tenths {
             rates.push(stretch(run, &site, &mut books, nth * tenth)?.rate);
         }
@@ -191,10 +191,9 @@ pub(super) fn accounts(run: &mut Run<'_>) -> Result<(), BenchError> {
         "--snapshot-after=16MiB --log-keep=1GiB",
     )?;
     site.found(&[&format!("--accounts-max={}", run.size + 1)])?;
-    let mut books = Books::open(site.client()?, false)?;
+    let mut books = Books::open(site.session()?, false)?;
     let account = |id: u64| Account::new(id.into(), 1, 1);
-    let send = |accounts: &[Account]| books.client.create_accounts(accounts);
-    payments::create(10_001..run.size + 1, account, send, || Ok(()))?;
+    fill(&books.session, (10_001..=run.size).map(account), || Ok(()))?;
     // Of the next three snapshots, the last two have begun after all accounts were there.
     let mut ends = Vec::new();
     while ends.len() < 4 {
@@ -219,11 +218,7 @@ pub(super) fn accounts(run: &mut Run<'_>) -> Result<(), BenchError> {
         restart < 120 * SECOND,
         &format!("a restart takes {}", duration(restart)),
     );
-    let last = books
-        .client
-        .lookup_accounts(&[run.size.into()])
-        .map_err(failed)?;
-    let found = last.wait_for(payments::TIMEOUT).map_err(failed)?.len();
+    let found = books.session.lookup_accounts(&[run.size.into()])?.len();
     run.demand(found == 1, "the last account is there after the restart");
     site.nodes.close()
 }

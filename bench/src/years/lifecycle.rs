@@ -1,12 +1,12 @@
 //! The checks that new disks, upgrades and restores keep the answers for the oldest transfers.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use super::Run;
 use super::books::{Books, CHAPTER};
 use super::site::Site;
 use super::store_trouble::SMALL_DISK;
+use crate::driver::Driver;
 use crate::error::BenchError;
+use crate::host::bytes_below;
 use crate::text::{bytes, duration};
 
 const SECOND: u64 = 1_000_000_000;
@@ -31,17 +31,16 @@ fn until_equal(site: &mut Site) -> Result<u64, BenchError> {
 pub(super) fn newcomer(run: &mut Run<'_>) -> Result<(), BenchError> {
     let mut site = Site::new(run.settings, 3, None, SMALL_DISK)?;
     site.found(&[])?;
-    let mut books = Books::open(site.client()?, false)?;
+    let mut books = Books::open(site.session()?, false)?;
     books.fill(run.size, || ())?;
     site.until_evicted(run.size / 4)?;
     let answers = books.prove(0..run.size)?;
     site.nodes.kill(&[2])?;
-    let folder = site.nodes.folder_of(2);
-    std::fs::remove_dir_all(&folder).map_err(BenchError::file("removing", &folder))?;
+    site.nodes.wipe(2)?;
     site.nodes.format(2, &[])?;
     site.start(2, &["--lost-disk"])?;
     let took = until_equal(&mut site)?;
-    let size = bytes(crate::reads::bytes_below(&folder));
+    let size = bytes(bytes_below(&site.nodes.folder_of(2)));
     let text = format!(
         "the newcomer votes after {}, with {size} on its disk",
         duration(took)
@@ -84,16 +83,17 @@ pub(super) fn upgrade(run: &mut Run<'_>) -> Result<(), BenchError> {
     let mut site = Site::new(run.settings, 3, None, OLD_FLAGS)?;
     let newer = std::mem::replace(&mut site.nodes.program, older);
     site.found(&[])?;
-    let mut books = Books::open(site.client()?, true)?;
+    let client = site.client()?;
+    let mut books = Books::open(client.clone().into(), true)?;
     books.fill(run.size, || ())?;
     let answers = books.prove(0..run.size)?;
     site.nodes.program = newer;
-    site.flags.push("--cold-disk=0".to_owned());
-    let is_over = AtomicBool::new(false);
+    site.nodes.flags.push("--cold-disk=0".to_owned());
+    let (driver, payer) = (Driver::new(site.clock, None), client.into());
     std::thread::scope(|scope| {
-        let paid = scope.spawn(|| books.keep_paying(|| !is_over.load(Ordering::Relaxed)));
+        let paid = scope.spawn(|| books.pay(&payer, &driver, false));
         let rolled = roll(&mut site);
-        is_over.store(true, Ordering::Relaxed);
+        driver.finish();
         let panicked = |_| BenchError::Thread { thread: "payer" };
         rolled.and(paid.join().map_err(panicked)?)
     })?;
@@ -112,9 +112,9 @@ pub(super) fn upgrade(run: &mut Run<'_>) -> Result<(), BenchError> {
         let previous = flags
             .first()
             .map(|_| format!("--cold-previous={}", site.store.address()));
-        restored.flags.extend(previous);
+        restored.nodes.flags.extend(previous);
         restored.start_all()?;
-        let mut books = books.through(restored.client()?);
+        let mut books = books.through(restored.session()?);
         let text = format!("a cluster that was restored {how} answers the same");
         run.demand(books.prove(0..run.size)? == answers, &text);
         let has_copied = |site: &Site| site.number(0, "/history/rows_stored") >= run.size;

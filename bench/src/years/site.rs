@@ -10,17 +10,17 @@ use engine::LedgerClient;
 use serde_json::Value;
 
 use super::Settings;
-use crate::clock::{Clock, nanos};
+use crate::clock::Clock;
+use crate::driver::session::{Session, failed};
 use crate::error::BenchError;
-use crate::launcher::{Nodes, report_of, unique_cluster};
+use crate::host::bytes_below;
 use crate::options::Options;
-use crate::payments::{TIMEOUT, failed};
 use crate::progress::Phase;
-use crate::reads::bytes_below;
 use crate::store::Store;
+use crate::testbed::{Cluster, PERIOD, poll, report_of, unique_cluster};
 
 /// The time within which anything that a check waits for must happen.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The age at which a forgetful store loses an object. Its upload has been verified by then.
 const FORGET_AFTER: Duration = Duration::from_secs(20);
@@ -32,10 +32,8 @@ const KEPT: u64 = 16;
 /// The nodes of a check, with their store.
 pub(super) struct Site {
     // The nodes come first, so that they have ended when the store's folder is removed.
-    pub(super) nodes: Nodes,
+    pub(super) nodes: Cluster,
     pub(super) store: Store,
-    /// The flags with which a node is started, other than `--cold`.
-    pub(super) flags: Vec<String>,
     pub(super) clock: Clock,
 }
 
@@ -81,21 +79,19 @@ impl Site {
             ..Options::default()
         };
         let cluster = unique_cluster(clock);
-        let mut nodes = Nodes::new(&options, cluster)?;
+        let mut nodes = Cluster::new(&options, cluster)?;
         nodes.ignores_variables = true;
+        nodes.flags = flags.split_whitespace().map(str::to_owned).collect();
         Ok(Self {
             nodes,
             store: Store::new(place, data_dir, cluster)?,
-            flags: flags.split_whitespace().map(str::to_owned).collect(),
             clock,
         })
     }
 
     /// Formats and starts all nodes, with these flags for `quorate format`.
     pub(super) fn found(&mut self, flags: &[&str]) -> Result<(), BenchError> {
-        for node in 0..self.nodes.count() {
-            self.nodes.format(node, flags)?;
-        }
+        self.nodes.format_all(flags)?;
         self.start_all()
     }
 
@@ -109,8 +105,7 @@ impl Site {
         command.args(["-c", r#"ulimit -n 4096 && exec "$0" "$@""#]);
         command.arg(&self.nodes.program);
         let cold = format!("--cold={}", self.store.address());
-        let flags = self.flags.iter().chain([&cold]).map(String::as_str);
-        let flags = Vec::from_iter(flags.chain(more.iter().copied()));
+        let flags = [&[cold.as_str()], more].concat();
         self.nodes.start_as(command, node, &flags)
     }
 
@@ -118,23 +113,23 @@ impl Site {
     pub(super) fn use_keys(&mut self) -> Result<(), BenchError> {
         let file = self.nodes.folder().join("keys");
         report_of(self.nodes.command().args(["keys", "new"]).arg(&file))?;
-        self.flags.push(format!("--keys=file:{}", file.display()));
+        self.nodes
+            .flags
+            .push(format!("--keys=file:{}", file.display()));
         Ok(())
     }
 
     /// Runs a `quorate` command on the cluster.
     pub(super) fn command(&self, words: &[&str]) -> Result<Value, BenchError> {
-        let target = &self.nodes.target;
-        let addresses = Vec::from_iter(target.nodes.iter().map(|node| node.base.to_string()));
-        let mut command = self.nodes.command();
-        command
-            .args(words)
-            .args(["--addresses", &addresses.join(",")]);
-        report_of(command.arg(format!("--cluster={}", target.cluster)))
+        report_of(&mut self.nodes.remote_command(words))
     }
 
     pub(super) fn client(&self) -> Result<LedgerClient, BenchError> {
         LedgerClient::new(self.nodes.layout()).map_err(failed)
+    }
+
+    pub(super) fn session(&self) -> Result<Session, BenchError> {
+        self.client().map(Session::from)
     }
 
     /// Returns the number at a JSON pointer in a node's status, or 0 if there is none.
@@ -161,18 +156,10 @@ impl Site {
         mut has_happened: impl FnMut(&Self) -> bool,
     ) -> Result<u64, BenchError> {
         let began = self.clock.now();
-        while !has_happened(self) {
-            self.nodes.check(Phase::Settle)?;
-            if self.clock.now() > began + nanos(PATIENCE) {
-                let late = BenchError::Late {
-                    phase: Phase::Settle,
-                    limit: PATIENCE,
-                    missing: what.to_owned(),
-                };
-                return Err(late);
-            }
-            std::thread::park_timeout(Duration::from_millis(10));
-        }
+        poll(TIMEOUT, PERIOD, || match has_happened(self) {
+            true => Ok(Ok(())),
+            false => (self.nodes.check(Phase::Settle)).map(|()| Err(what.to_owned())),
+        })?;
         Ok(self.clock.now() - began)
     }
 
@@ -190,9 +177,7 @@ impl Site {
         let began = self.clock.now();
         self.start(0, &[])?;
         self.until("a restart", |site| site.has_caught_up(0, commit))?;
-        let client = self.client()?;
-        let account = client.lookup_accounts(&[1]).map_err(failed)?;
-        account.wait_for(TIMEOUT).map_err(failed)?;
+        self.session()?.lookup_accounts(&[1])?;
         Ok(self.clock.now() - began)
     }
 

@@ -1,17 +1,14 @@
 //! The checks that a slow or absent object store delays only the requests that need it.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
-use ledger::status::CreateTransferStatus::Exists;
+use std::time::Duration;
 
 use super::Run;
-use super::books::{Books, CHAPTER};
+use super::books::{Books, CHAPTER, all_exist, steady};
 use super::site::Site;
+use crate::driver::script::scatter;
+use crate::driver::session::{TIMEOUT, failed};
 use crate::error::BenchError;
-use crate::payments::{self, scatter};
 use crate::text::{duration, grouped};
-
-const SECOND: u64 = 1_000_000_000;
 
 /// The flags of a node that keeps as little as possible on its disk.
 pub(super) const SMALL_DISK: &str = "--cold-disk=0 --snapshot-after=64MiB --log-keep=128MiB";
@@ -19,7 +16,7 @@ pub(super) const SMALL_DISK: &str = "--cold-disk=0 --snapshot-after=64MiB --log-
 /// Fills the books, waits until their first half is only in the store, and empties the node's cache.
 fn age(run: &Run<'_>, site: &mut Site) -> Result<Books, BenchError> {
     site.found(&[])?;
-    let mut books = Books::open(site.client()?, false)?;
+    let mut books = Books::open(site.session()?, false)?;
     books.fill(run.size, || ())?;
     site.until_evicted(run.size / 4)?;
     site.restart()?;
@@ -36,32 +33,30 @@ pub(super) fn retries(run: &mut Run<'_>) -> Result<(), BenchError> {
     let mut books = age(run, &mut site)?;
     site.store.relay(100.0)?;
     site.restart()?;
-    let (payer, old) = (site.client()?, books.through(site.client()?));
-    let (quiet, is_over) = (
-        if run.settings.is_quick { 2 } else { 15 },
-        AtomicBool::new(false),
-    );
-    let mut pay = |goes_on: &dyn Fn(u64) -> bool| books.pay((&payer, site.clock), false, goes_on);
-    pay(&|elapsed| elapsed < quiet * SECOND / 2)?;
-    let mut alone = pay(&|elapsed| elapsed < quiet * SECOND)?;
+    let (payer, old) = (site.session()?, books.through(site.session()?));
+    let quiet = Duration::from_secs(if run.settings.is_quick { 2 } else { 15 });
+    let mut pay = |driver| books.pay(&payer, &driver, false);
+    pay(steady(site.clock).lasting(quiet / 2))?;
+    let mut alone = pay(steady(site.clock).lasting(quiet))?;
     let (began, rows) = (site.clock.now(), run.size / 4);
     let count = if run.settings.is_quick {
         3_000
     } else {
         100_000
     };
+    let driver = steady(site.clock);
     let beside = std::thread::scope(|scope| {
         let retries = scope.spawn(|| {
             let repeated = old.repeat((0..count).map(|nth| scatter(nth, rows)));
-            is_over.store(true, Ordering::Relaxed);
+            driver.finish();
             repeated
         });
-        let beside = pay(&|_| !is_over.load(Ordering::Relaxed));
+        let beside = pay(driver.clone());
         let panicked = |_| BenchError::Thread { thread: "retries" };
         retries.join().map_err(panicked)?.and(beside)
     })?;
     let took = duration(site.clock.now() - began);
-    alone += pay(&|elapsed| elapsed < quiet * SECOND)?;
+    alone += pay(steady(site.clock).lasting(quiet))?;
     let reads = site.number(0, "/history/remote_reads");
     let text = format!(
         "{} old transfers answered `exists` in {took}, with {reads} reads from the store",
@@ -84,10 +79,12 @@ pub(super) fn outage(run: &mut Run<'_>) -> Result<(), BenchError> {
     let mut books = age(run, &mut site)?;
     let (before, seconds) = (books.next, if run.settings.is_quick { 5 } else { 600 });
     site.store.set_away(true)?;
-    let payer = (&site.client()?, site.clock);
+    let payer = site.client()?;
     // These need the store, and share the payments' client as the callers of the HTTP API do.
-    let repeats = books.begin_repeats(payer.0, (1..=16).map(|nth| scatter(nth, run.size / 4)))?;
-    let latencies = books.pay(payer, true, |elapsed| elapsed < seconds * SECOND)?;
+    let repeat = |nth| payer.create_transfers(&[books.transfer(scatter(nth, run.size / 4))]);
+    let repeats: Result<Vec<_>, _> = (1..=16).map(repeat).collect();
+    let driver = steady(site.clock).lasting(Duration::from_secs(seconds));
+    let latencies = books.pay(&payer.clone().into(), &driver, true)?;
     let text = format!(
         "{} transfers, among them posts of the oldest holds, were created in {seconds} s without the store; p99 {}",
         grouped(books.next - before),
@@ -95,8 +92,8 @@ pub(super) fn outage(run: &mut Run<'_>) -> Result<(), BenchError> {
     );
     run.demand(true, &text);
     site.store.set_away(false)?;
-    for repeat in repeats {
-        payments::expect(repeat, Exists)?;
+    for repeat in repeats.map_err(failed)? {
+        all_exist(&repeat.wait_for(TIMEOUT).map_err(failed)?)?;
     }
     books.prove(0..run.size)?;
     let rows = books.next - 32 * CHAPTER;

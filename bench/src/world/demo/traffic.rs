@@ -1,19 +1,19 @@
 //! The accounts of the sample bank, and the payments that its customers keep making.
 
-use std::io;
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use engine::{
-    Account, AccountFlags, CreateResult, LedgerClient, LedgerClientError, Pending, Transfer,
-};
+use engine::{Account, AccountFlags, LedgerClient, Transfer};
 
+use crate::clock::Clock;
+use crate::driver::history::{Outcome, Record, Request};
+use crate::driver::session::{Session, failed};
+use crate::driver::{Driver, fill};
 use crate::error::BenchError;
 use crate::progress::Phase;
-use crate::worker::spawn;
+use crate::worker::{check_stopped, spawn};
 use crate::world::bank::{Bank, PAYER};
 use crate::world::load::transfers;
 
@@ -23,8 +23,8 @@ const BUSY_CUSTOMERS: u128 = 8;
 const DEPOSIT: u128 = 100_000;
 /// The lowest id of the demo's own transfers, which leaves all small ids to the user.
 const FIRST_ID: u128 = 1 << 40;
-const PAUSE: Duration = Duration::from_millis(50);
-const LOOK: Duration = Duration::from_millis(5);
+/// The shortest time between two payments of a payer.
+const INTERVAL_NS: u64 = 50_000_000;
 
 /// The numbers of payments that were answered.
 #[derive(Clone, Copy, Debug, Default)]
@@ -51,29 +51,6 @@ impl Drop for Traffic {
     }
 }
 
-fn failed(cause: impl ToString) -> BenchError {
-    BenchError::io("opening the sample bank")(io::Error::other(cause.to_string()))
-}
-
-/// Waits for the results of a call, and returns whether all its events were created. Returns `None`
-/// if the call fails, or once `is_over` is true.
-fn outcome(
-    call: Result<Pending<CreateResult>, LedgerClientError>,
-    mut is_over: impl FnMut() -> bool,
-) -> Option<bool> {
-    let mut pending = std::pin::pin!(call.ok()?);
-    while !is_over() {
-        if let Poll::Ready(results) = pending
-            .as_mut()
-            .poll(&mut Context::from_waker(Waker::noop()))
-        {
-            return Some(results.ok()?.iter().all(CreateResult::is_created));
-        }
-        std::thread::park_timeout(LOOK);
-    }
-    None
-}
-
 impl Traffic {
     /// Creates the accounts of a region, and gives each customer a deposit.
     pub(super) fn open_accounts(
@@ -95,19 +72,10 @@ impl Traffic {
                 .between(PAYER, id)
                 .with_amount(DEPOSIT)
         };
-        let is_over =
-            || bank.stopped.load(Ordering::Relaxed) || region.nodes().check(Phase::Load).is_err();
-        let accounts = outcome(
-            client.create_accounts(&Vec::from_iter(own.chain(customers))),
-            is_over,
-        );
-        let deposits = outcome(
-            client.create_transfers(&Vec::from_iter(CUSTOMERS.map(deposit))),
-            is_over,
-        );
-        if (accounts, deposits) != (Some(true), Some(true)) {
-            return Err(failed("the nodes have not created its accounts"));
-        }
+        let go_on = || check_stopped(&bank.stopped).and(region.nodes().check(Phase::Load));
+        let session = Session::from(client.clone());
+        fill(&session, own.chain(customers), go_on)?;
+        fill(&session, CUSTOMERS.map(deposit), go_on)?;
         self.clients.push((client, ledger));
         Ok(())
     }
@@ -157,16 +125,18 @@ impl Traffic {
     ) -> Result<Arc<Mutex<Tally>>, BenchError> {
         let (tally, has_ended) = (Arc::<Mutex<Tally>>::default(), Arc::clone(&self.has_ended));
         let counted = Arc::clone(&tally);
+        let mut driver = Driver::new(Clock::start(), None);
+        (driver.interval_ns, driver.timeout) = (INTERVAL_NS, Duration::MAX);
+        driver.tolerates_doubt = true;
         spawn("payer", move || {
-            let is_over = || has_ended.load(Ordering::Relaxed);
-            for count in (0..).take_while(|_| !is_over()) {
-                let outcome = outcome(client.create_transfers(&payment(count)), is_over);
+            let session = Session::from(client);
+            let send = |requests: &[Request]| Ok(session.send(&payment(requests[0].number.into())));
+            let count = |record: Record| {
                 let mut tally = counted.lock().unwrap_or_else(PoisonError::into_inner);
-                tally.made += u64::from(outcome == Some(true));
-                tally.refused += u64::from(outcome == Some(false));
-                drop(tally);
-                std::thread::park_timeout(PAUSE);
-            }
+                tally.made += u64::from(record.outcome.timestamp().is_some());
+                tally.refused += u64::from(record.outcome == Outcome::Refused);
+            };
+            driver.run(|| !has_ended.load(Ordering::Relaxed), send, count)
         })?;
         Ok(tally)
     }
