@@ -13,15 +13,15 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hdrhistogram::Histogram;
-use hdrhistogram::serialization::{Deserializer, Serializer, V2Serializer};
+use hdrhistogram::serialization::Deserializer;
 use serde::{Deserialize, Serialize};
 
 pub use self::compare::{Comparison, Difference, compare};
 pub use self::html::html;
 pub use self::merge::merge;
-use crate::details::{DetailedReport, Details, RunFigures};
-use crate::report::{SCHEMA_VERSION, Summary};
-use crate::stages::{CLIENT_E2E, latencies};
+use crate::measurement::report::{SCHEMA_VERSION, Summary};
+use crate::measurement::stages::{CLIENT_E2E, encode, latencies};
+use crate::throughput::details::{DetailedReport, Details, RunFigures};
 
 /// The longest measured window, in seconds. It bounds the memory that a merge needs.
 const SECONDS_MAX: f64 = 31.0 * 86_400.0;
@@ -159,14 +159,6 @@ impl SavedReport {
             ),
         ]
     }
-}
-
-pub(crate) fn encode(histogram: &Histogram<u64>) -> String {
-    let mut bytes = Vec::new();
-    V2Serializer::new()
-        .serialize(histogram, &mut bytes)
-        .expect("writing to memory");
-    STANDARD.encode(bytes)
 }
 
 /// Decodes a histogram that has the bounds of [`latencies`].

@@ -28,10 +28,10 @@ use ledger::transfer::Transfer;
 
 use self::history::{Outcome, Record, Request};
 use self::session::{CHUNK, Call, Event, Reply, Session, TIMEOUT, failed};
-use crate::clock::{Clock, nanos};
-use crate::error::BenchError;
-use crate::options::Arrival;
-use crate::schedule::Schedule;
+use crate::basics::clock::{Clock, nanos};
+use crate::basics::error::BenchError;
+use crate::basics::options::Arrival;
+use crate::basics::schedule::Schedule;
 
 /// The longest time between two checks whether the load goes on, in nanoseconds.
 const POLL_NS: u64 = 50_000_000;

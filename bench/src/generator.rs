@@ -1,23 +1,47 @@
-//! One load thread, which drives many client sessions with one epoll instance.
+//! The raw-frame generator, in which one load thread drives many sessions with one epoll instance.
+//!
+//! It is much faster than the driver, because it writes transfers straight into its send buffers and
+//! sends them to the groups' leaders. `load` divides the work among the threads, `supervisor` runs
+//! them through the measured window, and `proof` verifies each replica afterwards.
 //!
 //! - In a closed loop, a session starts a request as soon as its window has a free slot.
 //! - In an open loop, requests start on a schedule. A request that finds no free slot is held back,
 //!   but its latency still counts from its scheduled time. This avoids coordinated omission.
 //! - No request starts after the end of the load. The thread then waits for those in flight.
 
-use crate::access::Access;
-use crate::acks::StreamLog;
-use crate::carrier::{Carrier, Party, Readiness, Shared};
-use crate::chains::Chains;
-use crate::clock::{Clock, nanos};
-use crate::connection::Pool;
-use crate::error::{BenchError, ProtocolFault};
-use crate::progress::Phase;
-use crate::schedule::Schedule;
-use crate::tally::{Departure, Tally, Timeline};
-use crate::task::{Done, Signals, Task};
-use crate::ticker::Ticker;
-use crate::workload::Workload;
+pub mod acks;
+pub(crate) mod carrier;
+#[cfg(test)]
+mod ceiling;
+pub(crate) mod chain_proof;
+pub(crate) mod chains;
+pub mod choice;
+pub(crate) mod connection;
+pub(crate) mod inquiry;
+pub(crate) mod line;
+pub(crate) mod load;
+pub(crate) mod proof;
+pub(crate) mod ruled;
+pub(crate) mod setup;
+pub(crate) mod snapshot;
+pub(crate) mod supervisor;
+pub(crate) mod task;
+pub mod wire;
+pub mod workload;
+
+use crate::basics::clock::{Clock, nanos};
+use crate::basics::error::{BenchError, ProtocolFault};
+use crate::basics::progress::Phase;
+use crate::basics::schedule::Schedule;
+use crate::basics::ticker::Ticker;
+use crate::generator::acks::StreamLog;
+use crate::generator::carrier::{Carrier, Party, Readiness, Shared};
+use crate::generator::chains::Chains;
+use crate::generator::connection::Pool;
+use crate::generator::task::{Done, Signals, Task};
+use crate::generator::workload::Workload;
+use crate::measurement::tally::{Departure, Tally, Timeline};
+use crate::nodes::access::Access;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 use std::cmp::Reverse;

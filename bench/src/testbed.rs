@@ -8,6 +8,9 @@ mod cluster;
 mod ports;
 mod process;
 mod regions;
+pub(crate) mod relay;
+pub(crate) mod scrape;
+pub(crate) mod store;
 mod wait;
 
 pub use cluster::{Cluster, Ports, make_folder, unique_cluster};

@@ -7,12 +7,12 @@ use std::collections::VecDeque;
 use std::fmt::Write as _;
 
 const SOURCES: [&str; 6] = [
-    include_str!("../src/across.rs"),
-    include_str!("../src/details.rs"),
-    include_str!("../src/report.rs"),
-    include_str!("../src/trend.rs"),
-    include_str!("../src/verdict.rs"),
-    include_str!("../src/warning.rs"),
+    include_str!("../src/measurement/across.rs"),
+    include_str!("../src/throughput/details.rs"),
+    include_str!("../src/measurement/report.rs"),
+    include_str!("../src/measurement/trend.rs"),
+    include_str!("../src/measurement/verdict.rs"),
+    include_str!("../src/measurement/warning.rs"),
 ];
 
 const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/report.md");
@@ -23,7 +23,7 @@ const OPENING: &str = "\
 This page lists the fields that `quorate bench --output json` prints. A type `T?` may be null, `[T]` is a list, and `{T}` is an
 object whose keys are names. Any other type is a section below. `schema_version` increases when a field is removed or changes
 its meaning, but not when a field is added. Beside the fields of `report`, the output has the field `details`. A test generates this page
-from the comments in `bench/src/report.rs` and `bench/src/details.rs`.
+from the comments in `bench/src/measurement/report.rs` and `bench/src/throughput/details.rs`.
 ";
 
 /// A struct or an enum: its fields or variants with their types and comments.

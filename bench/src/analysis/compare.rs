@@ -8,9 +8,9 @@ use std::fmt;
 use serde::Serialize;
 
 use super::SavedReport;
-use crate::details::RunFigures;
-use crate::report::SCHEMA_VERSION;
-use crate::text::{duration, grouped};
+use crate::basics::text::{duration, grouped};
+use crate::measurement::report::SCHEMA_VERSION;
+use crate::throughput::details::RunFigures;
 
 /// With fewer runs in a report, no result has a chance below 5 %.
 const RUNS_MIN: usize = 4;

@@ -4,9 +4,9 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use super::SavedReport;
 use super::plot::{Axis, Line, bars, lines};
-use crate::stages::{CHAIN, are_enough};
-use crate::sweep::{Step, Sweep};
-use crate::text::{duration, short};
+use crate::basics::text::{duration, short};
+use crate::measurement::stages::{CHAIN, are_enough};
+use crate::throughput::sweep::{Step, Sweep};
 
 const LATENCY: Axis = Axis {
     title: "Latency",

@@ -10,11 +10,11 @@ use std::fmt;
 use hdrhistogram::Histogram;
 
 use super::{Claim, Latency, Run, SECONDS_MAX, SavedReport, encode};
-use crate::details::{Details, RunFigures};
-use crate::render::{percentiles, percentiles_heading};
-use crate::report::Summary;
-use crate::stages::{CLIENT_E2E, latencies};
-use crate::text::{grouped, short};
+use crate::basics::text::{grouped, short};
+use crate::measurement::report::Summary;
+use crate::measurement::stages::{CLIENT_E2E, latencies};
+use crate::throughput::details::{Details, RunFigures};
+use crate::throughput::render::{percentiles, percentiles_heading};
 
 /// Merges reports, of which each comes with the name of its file.
 ///

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::workload::mix;
+use crate::generator::workload::mix;
 
 /// Returns the JSON of a run of two seconds, which begins at this second and has 1,000 requests.
 fn run(id: &str, second: u64, rates: &[f64], latency_ns: u64) -> Value {

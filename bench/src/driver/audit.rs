@@ -13,7 +13,7 @@ use ledger::transfer::{Transfer, TransferFlags};
 
 use super::history::{Outcome, Record};
 use super::session::{CHUNK, Session};
-use crate::error::BenchError;
+use crate::basics::error::BenchError;
 
 /// A request of the history, with the transfers that the workload has generated again.
 pub(crate) struct Sent {

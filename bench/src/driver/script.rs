@@ -5,7 +5,7 @@ use ledger::transfer::{Transfer, TransferFlags};
 
 use super::audit::{Audit, Sent};
 use super::history::Record;
-use crate::options::Options;
+use crate::basics::options::Options;
 
 /// The accounts and the requests of a load. The ledgers 1 to `groups` lie in different groups.
 #[derive(Clone, Copy, Debug)]

@@ -18,7 +18,7 @@ use net::tigerbeetle::operation::{
 use zerocopy::little_endian::U128;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::error::BenchError;
+use crate::basics::error::BenchError;
 
 /// The default time after which a call without a reply has failed.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);

@@ -7,14 +7,14 @@
 use super::ports::{free_address, free_ports, loopback};
 use super::process::{Process, failed, output, prepare, report_of};
 use super::wait::{PERIOD, poll};
-use crate::clock::Clock;
-use crate::control::{Control, Question};
-use crate::error::BenchError;
-use crate::host::Disk;
-use crate::options::Options;
-use crate::progress::Phase;
-use crate::relay::Links;
-use crate::target::{Node, Target};
+use crate::basics::clock::Clock;
+use crate::basics::error::BenchError;
+use crate::basics::host::Disk;
+use crate::basics::options::Options;
+use crate::basics::progress::Phase;
+use crate::nodes::control::{Control, Question};
+use crate::nodes::target::{Node, Target};
+use crate::testbed::relay::Links;
 use engine::Layout;
 use ledger::instruction::operation::GET_OPEN_TRANSACTIONS;
 use ledger::transaction::OpenFilter;
@@ -334,7 +334,7 @@ impl Cluster {
         }
         for &node in nodes {
             if let Ok(exit) = rustix::process::pidfd_open(self.pid(node), PidfdFlags::empty()) {
-                let timeout = crate::ticker::timespec(STOP_TIMEOUT_NS);
+                let timeout = crate::basics::ticker::timespec(STOP_TIMEOUT_NS);
                 rustix::event::poll(&mut [PollFd::new(&exit, PollFlags::IN)], Some(&timeout))
                     .map_err(|errno| BenchError::io("stopping a node")(errno.into()))?;
             }

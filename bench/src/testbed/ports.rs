@@ -1,6 +1,6 @@
 //! Finds free TCP ports on the loopback interface for nodes and relays.
 
-use crate::error::BenchError;
+use crate::basics::error::BenchError;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicU32, Ordering};
 

@@ -1,6 +1,6 @@
 //! Child processes: those that run in the background, and commands that run to their end.
 
-use crate::error::BenchError;
+use crate::basics::error::BenchError;
 use serde_json::Value;
 use std::ffi::OsStr;
 use std::fs::File;

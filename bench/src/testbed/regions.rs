@@ -4,7 +4,7 @@
 
 use super::cluster::{Cluster, make_folder};
 use super::process::prepare;
-use crate::error::BenchError;
+use crate::basics::error::BenchError;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};

@@ -1,8 +1,8 @@
 //! The loop that waits for a condition.
 
-use crate::clock::{Clock, nanos};
-use crate::error::BenchError;
-use crate::progress::Phase;
+use crate::basics::clock::{Clock, nanos};
+use crate::basics::error::BenchError;
+use crate::basics::progress::Phase;
 use std::time::Duration;
 
 /// The usual pause between two attempts, which leaves the processors to the nodes.

@@ -1,4 +1,4 @@
-//! Checks that within the three large crates a folder imports only from the folders below it.
+//! Checks that within the large crates a folder imports only from the folders below it.
 //!
 //! A file outside any folder counts as a folder of its own.
 
@@ -18,7 +18,7 @@ struct Layers {
     exempts_tests: bool,
 }
 
-const CRATES: [Layers; 3] = [
+const CRATES: [Layers; 4] = [
     Layers {
         root: "engine/shard/src/",
         order: "limits operations bucket clock setup mutants io sessions group metrics peers turn context \
@@ -34,6 +34,11 @@ const CRATES: [Layers; 3] = [
     Layers {
         root: "engine/src/",
         order: "config telemetry network runtime storage client service node server old_names",
+        exempts_tests: true,
+    },
+    Layers {
+        root: "bench/src/",
+        order: "basics measurement nodes testbed driver generator throughput analysis scenarios",
         exempts_tests: true,
     },
 ];

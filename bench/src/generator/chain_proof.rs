@@ -1,0 +1,222 @@
+//! Verifies that cross-group transactions were atomic.
+//!
+//! Every replica must have either both transfers of a chain or neither, and no money may stay
+//! reserved.
+//!
+//! - Two-phase commit (`ledger::transaction`) stores each transfer of a chain as two rows: a
+//!   reservation, and a posting transfer whose `pending_id` names that reservation. An aborted
+//!   chain leaves the reservation and a row that voids it.
+
+use crate::basics::clock::nanos;
+use crate::basics::error::BenchError;
+use crate::basics::options::BATCH_MAX;
+use crate::basics::progress::{Phase, Progress};
+use crate::basics::ticker::Ticker;
+use crate::generator::chains::{ChainFate, ChainLog};
+use crate::generator::inquiry::{Inquiry, NodeTally, Sums, ask, records_of};
+use crate::generator::proof::Case;
+use crate::generator::workload::{BatchKey, CHAIN_EVENTS, ID_SIZE, Move};
+use crate::measurement::across::Atomicity;
+use crate::measurement::verdict::Finding;
+use crate::nodes::control::Control;
+use ledger::audit::Audit;
+use ledger::instruction::operation::{AUDIT, LOOKUP_TRANSFERS};
+use ledger::transaction::number;
+use ledger::transfer::{Transfer, TransferFlags};
+use zerocopy::FromBytes;
+
+/// The interval at which replicas are polled until abandoned chains are resolved, in nanoseconds.
+const POLL_NS: u64 = 50_000_000;
+/// The bits that are added to a transaction's number to get the id of its first reservation, and
+/// the id of the row that voids that reservation.
+const RESERVATION: u128 = 1 << 4;
+const VOID: u128 = 2 << 4;
+/// The number of rows that one group may have for a chain: the transfer, its reservation, and the
+/// row that voids the reservation.
+const ROWS: usize = 3;
+
+/// One of the two transfers of a chain.
+struct Part {
+    /// The index of the chain among all chains of the run.
+    chain: usize,
+    event: usize,
+    id: u128,
+    number: u128,
+    moved: Move,
+}
+
+/// One byte per chain, with a bit for each of its transfers that a replica has.
+pub(crate) type Held = Vec<u8>;
+
+const COMPLETE: u8 = (1 << CHAIN_EVENTS) - 1;
+
+fn all(logs: &[ChainLog]) -> impl Iterator<Item = (BatchKey, ChainFate)> {
+    logs.iter().flat_map(ChainLog::chains)
+}
+
+impl Inquiry<'_> {
+    /// Looks up this group's transfer of every chain, and adds the rows that exist to `sums`.
+    pub(crate) fn chains(
+        &self,
+        group: u32,
+        control: &mut Control,
+        sums: &mut Sums,
+        tally: &mut NodeTally,
+    ) -> Result<(), BenchError> {
+        tally.held.resize(all(self.chains).count(), 0);
+        let mut parts = Vec::new();
+        for (chain, (key, _)) in all(self.chains).enumerate() {
+            for (event, (of, moved)) in self.workload.chain(key).into_iter().enumerate() {
+                if of != group {
+                    continue;
+                }
+                let (session, request) = (u32::from(key.stream) + 1, key.sequence);
+                parts.push(Part {
+                    chain,
+                    event,
+                    id: self.workload.chain_id(key, event),
+                    number: number(self.target.cluster, session, request, 0),
+                    moved,
+                });
+                if (parts.len() + 1) * ROWS > BATCH_MAX as usize {
+                    self.look_up_parts(group, control, &parts, sums, tally)?;
+                    parts.clear();
+                }
+            }
+        }
+        self.look_up_parts(group, control, &parts, sums, tally)
+    }
+
+    fn look_up_parts(
+        &self,
+        group: u32,
+        control: &mut Control,
+        parts: &[Part],
+        sums: &mut Sums,
+        tally: &mut NodeTally,
+    ) -> Result<(), BenchError> {
+        if parts.is_empty() {
+            return Ok(());
+        }
+        let ids = |part: &Part| [part.id, part.number | RESERVATION, part.number | VOID];
+        let fill = |room: &mut [u8]| {
+            let (room, _) = room.as_chunks_mut::<ID_SIZE>();
+            for (room, id) in room.iter_mut().zip(parts.iter().flat_map(ids)) {
+                *room = id.to_le_bytes();
+            }
+        };
+        let node = control.node();
+        let bulk = parts.len() * ROWS * ID_SIZE;
+        let found = ask(control, group, LOOKUP_TRANSFERS, bulk, fill)?;
+        let mut rows = records_of::<Transfer>(found)
+            .map_err(|fault| BenchError::Protocol { node, fault })?
+            .iter()
+            .peekable();
+        for part in parts {
+            let found = ids(part).map(|id| rows.next_if(|row| row.id.get() == id));
+            for row in found.into_iter().flatten() {
+                sums.count(row.id.get());
+            }
+            let Some(row) = found[0] else {
+                continue;
+            };
+            sums.moves(part.moved);
+            tally.held[part.chain] |= 1 << part.event;
+            if !self.is_chained(group, part, row) || found[1].is_none() {
+                tally.altered += 1;
+                let id = format!("{:032x}", part.id);
+                tally.find(Finding::Altered { node, group, id });
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether a stored row has the fields that this transfer of a chain must have.
+    fn is_chained(&self, group: u32, part: &Part, row: &Transfer) -> bool {
+        let plain = Transfer {
+            pending_id: 0.into(),
+            flags: 0.into(),
+            ..*row
+        };
+        row.pending_id.get() == part.number | RESERVATION
+            && row.flags() == TransferFlags::POST_PENDING_TRANSFER
+            && self
+                .workload
+                .is_stored_as(group, part.moved, &zerocopy::transmute!(plain))
+    }
+
+    /// Records a finding for each chain that is incomplete or contradicts its reply. It must be
+    /// called after all groups of the node have been read.
+    pub(crate) fn judge_chains(&self, node: u32, tally: &mut NodeTally) {
+        for (chain, (key, fate)) in all(self.chains).enumerate() {
+            let held = tally.held[chain];
+            tally.halves += u64::from(held != 0 && held != COMPLETE);
+            for (event, (group, _)) in self.workload.chain(key).into_iter().enumerate() {
+                let is_held = held & (1 << event) != 0;
+                let id = format!("{:032x}", self.workload.chain_id(key, event));
+                // If one transfer of a chain exists, the other one counts as lost, whatever the
+                // reply was.
+                if !is_held && (fate == ChainFate::Acknowledged || held != 0) {
+                    tally.lost += 1;
+                    tally.find(Finding::Lost { node, group, id });
+                } else if is_held && fate == ChainFate::Refused {
+                    tally.refused_but_present += 1;
+                    tally.find(Finding::RefusedButPresent { node, group, id });
+                }
+            }
+        }
+    }
+}
+
+/// Sums up the results for the chains over all replicas.
+pub(crate) fn atomicity(logs: &[ChainLog], tallies: &[NodeTally]) -> Atomicity {
+    let first = tallies.first().map_or(&[][..], |tally| &tally.held);
+    let mut found = Atomicity {
+        halves: tallies.iter().map(|tally| tally.halves).sum(),
+        ..Atomicity::default()
+    };
+    for ((_, fate), held) in all(logs).zip(first) {
+        found.verified += u64::from(fate == ChainFate::Acknowledged);
+        found.in_doubt += u64::from(fate == ChainFate::InDoubt);
+        found.in_doubt_applied += u64::from(fate == ChainFate::InDoubt && *held == COMPLETE);
+    }
+    found
+}
+
+/// Waits until the nodes have resolved all abandoned chains, or until the timeout. Money that is
+/// still reserved then is reported by the later checks.
+pub(crate) fn await_ends(
+    case: &Case,
+    chains: &[ChainLog],
+    progress: &mut dyn Progress,
+) -> Result<(), BenchError> {
+    if !all(chains).any(|(_, fate)| fate == ChainFate::InDoubt) {
+        return Ok(());
+    }
+    let deadline = case.clock.now().saturating_add(nanos(case.limit));
+    let ticker = Ticker::every(POLL_NS)?;
+    while case.clock.now() < deadline && are_reserved(case)? {
+        if progress.cancelled() {
+            return Err(BenchError::Cancelled {
+                during: Phase::Settle,
+            });
+        }
+        ticker.wait();
+    }
+    Ok(())
+}
+
+/// Returns whether any group on any replica still has an open reservation.
+fn are_reserved(case: &Case) -> Result<bool, BenchError> {
+    for node in 0..case.target.nodes.len() {
+        for group in 0..case.target.groups {
+            let core = case.target.core_of(group);
+            let mut control = Control::connect(case.target, node, core)?;
+            let answer = ask(&mut control, group, AUDIT, 0, |_| {})?;
+            if Audit::read_from_bytes(answer).is_ok_and(|audit| audit.pendings_open.get() > 0) {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}

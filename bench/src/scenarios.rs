@@ -1,0 +1,13 @@
+//! The benchmarks and checks that each put a cluster into one situation, such as a restore.
+//!
+//! A scenario takes its clusters from the testbed and its load from the driver, and adds its steps.
+
+pub mod drill;
+pub mod exchanges;
+pub mod faults;
+pub(crate) mod fleet;
+pub mod reads;
+pub mod roll;
+pub mod sites;
+pub mod world;
+pub mod years;

@@ -1,0 +1,295 @@
+//! The drills of recovery from a disaster, which restore real clusters from their backup.
+//!
+//! | drill | the cluster under load | restored |
+//! |---|---|---|
+//! | `erase` | loses all nodes and all disks at once | the newest moment, against the clock |
+//! | `travel` | has nodes killed and its store taken away | random times, beside the running cluster |
+//!
+//! - The clusters are restored with the command that an operator would type.
+//! - Each restored cluster must have exactly the history up to its time (see `proof`).
+
+mod load;
+pub mod page;
+mod proof;
+
+use crate::basics::clock::{Clock, nanos};
+use crate::basics::dice::Dice;
+use crate::basics::error::BenchError;
+use crate::basics::options::Options;
+use crate::driver::history::Record;
+use crate::driver::script::Script;
+use crate::scenarios::drill::load::Load;
+use crate::scenarios::drill::page::{DrillReport, Restored, Targets};
+use crate::scenarios::fleet::Fleet;
+use crate::testbed::store::Store;
+use crate::testbed::{Cluster, unique_cluster};
+use crate::throughput::backup_age::Watcher;
+use cold::location::Location;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+/// The transfers per second that a drill offers unless the options name a rate.
+const RATE: f64 = 50_000.0;
+/// The number of disturbances during the load of `travel`. Each lasts half of its share of the run.
+const DISTURBANCES: u32 = 6;
+
+/// Erases a cluster under load, restores it, and compares loss and time with the targets. The store
+/// is a new part of `place`, or else a temporary folder. It ends early if `stopped` becomes true.
+pub fn erase(
+    options: &Options,
+    place: Option<&Location>,
+    targets: Targets,
+    stopped: &AtomicBool,
+) -> Result<DrillReport, BenchError> {
+    let drill = Drill::new(options, place, false, stopped)?;
+    let mut fleet = drill.found()?;
+    let (mut report, load) = explained(&mut fleet, |fleet| {
+        let load = drill.begin(fleet)?;
+        fleet.wait(options.duration)?;
+        let all: Vec<usize> = fleet.nodes.running().collect();
+        let report = drill.report(&load);
+        fleet.nodes.kill(&all)?;
+        Ok((report, load))
+    })?;
+    let (killed, sent) = (drill.clock.unix_ns(drill.clock.now()), load.abandon()?);
+    fleet.nodes.close()?;
+
+    let cluster = drill.cluster + 1;
+    let next_store = Store::new(place, options.data_dir.as_deref(), cluster)?;
+    let cold = [format!("--cold={}", next_store.address())];
+    let restored = drill.restore(options, cluster, None, &cold, &sent)?;
+    let timestamps = sent.iter().filter_map(|one| one.outcome.timestamp());
+    let oldest_lost = timestamps.filter(|first| *first > restored.time).min();
+    let lost_ns = oldest_lost.map_or(0, |first| killed.saturating_sub(first));
+    report.count(&drill.script, &sent);
+    report.judge(Duration::from_nanos(lost_ns), &restored, targets);
+    report.restores.push(restored);
+    Ok(report)
+}
+
+/// Loads a cluster while its nodes are killed and its store fails, and then restores `moments`
+/// random times of that run. The other arguments are those of [`erase`].
+pub fn travel(
+    options: &Options,
+    place: Option<&Location>,
+    moments: u32,
+    stopped: &AtomicBool,
+) -> Result<DrillReport, BenchError> {
+    let drill = Drill::new(options, place, true, stopped)?;
+    let mut dice = Dice::new(options.seed, "drill");
+    let mut fleet = drill.found()?;
+    let (mut report, sent) = explained(&mut fleet, |fleet| {
+        let load = drill.begin(fleet)?;
+        let disturb = |nth| drill.disturb(fleet, nth, &mut dice);
+        let events = (0..DISTURBANCES).map(disturb).collect::<Result<_, _>>()?;
+        let mut report = drill.report(&load);
+        let mut sent = load.finish(fleet)?;
+        report.events = events;
+        report.count(&drill.script, &sent);
+        report.faults = proof::settle_doubts(fleet, &drill.script, &mut sent)?;
+        let last = sent
+            .iter()
+            .filter_map(|one| one.outcome.timestamp())
+            .max()
+            .unwrap_or(0);
+        drill.await_backup(fleet, last.saturating_sub(drill.clock.unix_ns(0)))?;
+        Ok((report, sent))
+    })?;
+    for nth in 0..moments {
+        let Some(time) = choose_time(&drill.script, &sent, nth, &mut dice) else {
+            report.faults.push("too few requests succeeded".to_owned());
+            break;
+        };
+        let shape = Options {
+            replicas: dice.one_of(&[1, options.replicas]),
+            cores: dice.one_of(&[1, 2]),
+            ..options.clone()
+        };
+        let cluster = drill.cluster + 1 + u64::from(nth);
+        let restored = drill.restore(&shape, cluster, Some(time), &[], &sent)?;
+        report.restores.push(restored);
+    }
+    Ok(report)
+}
+
+/// Draws a time of the load. A uniform draw would hardly ever fall within a request, so three of
+/// four draws aim there.
+fn choose_time(script: &Script, sent: &[Record], nth: u32, dice: &mut Dice) -> Option<u64> {
+    let mut draw = |is_chain: bool| {
+        let of_kind = sent
+            .iter()
+            .filter(|one| script.is_chain(one.number) == is_chain);
+        let times: Vec<u64> = of_kind.filter_map(|one| one.outcome.timestamp()).collect();
+        (!times.is_empty()).then(|| dice.one_of(&times))
+    };
+    match nth % 4 {
+        // The chain is decided, and its second group has only an intent.
+        0 => draw(true),
+        // The chain has intents, and is not decided.
+        1 => Some(draw(true)? - 1),
+        // Only the first transfer of the batch is older than the time.
+        2 => draw(false),
+        _ => {
+            let (one, other) = (draw(false)?, draw(false)?);
+            Some(one.min(other) + dice.within(0..one.abs_diff(other) as usize + 1) as u64)
+        }
+    }
+}
+
+/// Runs `work` on a cluster, and adds the nodes' stderr to any error.
+fn explained<'a, T>(
+    fleet: &mut Fleet<'a>,
+    work: impl FnOnce(&mut Fleet<'a>) -> Result<T, BenchError>,
+) -> Result<T, BenchError> {
+    work(fleet).map_err(|error| error.with_stderr(fleet.stderr()))
+}
+
+struct Drill<'a> {
+    options: &'a Options,
+    script: Script,
+    /// The transfers that are offered per second.
+    rate: f64,
+    /// The id of the cluster under load. The restored clusters get the following ids.
+    cluster: u64,
+    watcher: Watcher,
+    store: Store,
+    clock: Clock,
+    stopped: &'a AtomicBool,
+}
+
+impl<'a> Drill<'a> {
+    fn new(
+        options: &'a Options,
+        place: Option<&Location>,
+        has_outages: bool,
+        stopped: &'a AtomicBool,
+    ) -> Result<Self, BenchError> {
+        options.check()?;
+        if !(1..1000).contains(&options.across) {
+            return Err(BenchError::Option {
+                option: "--across",
+                given: options.across.to_string(),
+                wanted: "1 to 999 with --drill, which needs both chains and batches",
+            });
+        }
+        let clock = Clock::start();
+        let cluster = unique_cluster(clock);
+        let mut store = Store::new(place, options.data_dir.as_deref(), cluster)?;
+        if has_outages {
+            store.allow_outages()?;
+        }
+        Ok(Self {
+            options,
+            script: Script::new(options, options.across),
+            rate: options.rate.unwrap_or(RATE),
+            cluster,
+            watcher: Watcher::start(&store, clock)?,
+            store,
+            clock,
+            stopped,
+        })
+    }
+
+    /// Formats and starts the cluster that gets the load.
+    fn found(&self) -> Result<Fleet<'a>, BenchError> {
+        let mut nodes = Cluster::new(self.options, self.cluster)?;
+        nodes.flags.clone_from(&self.options.start_flags);
+        nodes.flags.push(format!("--cold={}", self.store.address()));
+        nodes.format_all(&[])?;
+        nodes.start_all(&[])?;
+        Ok(Fleet::of(nodes, self.clock, self.stopped))
+    }
+
+    /// Creates the accounts, waits until the backup has them, and starts the load.
+    fn begin(&self, fleet: &mut Fleet) -> Result<Load, BenchError> {
+        fleet.await_all()?;
+        let created = load::open_accounts(fleet, &self.script)?;
+        self.await_backup(fleet, created.saturating_sub(self.clock.unix_ns(0)))?;
+        Load::start(
+            fleet,
+            self.script,
+            self.rate,
+            self.options.clients,
+            self.clock,
+        )
+    }
+
+    fn await_backup(&self, fleet: &mut Fleet, time: u64) -> Result<(), BenchError> {
+        (self.watcher).await_moment(time, self.options.settle_limit, || fleet.check())
+    }
+
+    /// Begins the report at the end of the load.
+    fn report(&self, load: &Load) -> DrillReport {
+        let period = load.driver.period.start..self.clock.now();
+        let seconds = (period.end - period.start) as f64 / 1e9;
+        DrillReport::new(self.rate, seconds, self.watcher.ages(period))
+    }
+
+    /// After a calm period, kills a leader, takes the store away, or does both, for the same time.
+    fn disturb(&self, fleet: &mut Fleet, nth: u32, dice: &mut Dice) -> Result<String, BenchError> {
+        let period = self.options.duration / (2 * DISTURBANCES);
+        let (kills, is_away) = [(true, false), (false, true), (true, true)][nth as usize % 3];
+        // The leader of group 0 makes the moments, so it is the first victim.
+        let group = dice.within(0..self.options.groups as usize) as u64 * u64::from(nth > 0);
+        fleet.wait(period)?;
+        let victim = kills.then(|| fleet.leader_of(group)).transpose()?;
+        let (began, mut what) = (self.clock.now(), Vec::new());
+        if let Some(id) = victim {
+            fleet.nodes.kill(&[id as usize - 1])?;
+            what.push(format!("node {id}, the leader of group {group}, is dead"));
+        }
+        what.extend(is_away.then(|| "the store is away".to_owned()));
+        self.store.set_away(is_away)?;
+        fleet.wait(period)?;
+        self.store.set_away(false)?;
+        if let Some(id) = victim {
+            fleet.nodes.start(id as usize - 1, &[])?;
+            fleet.await_answers()?;
+        }
+        let [from, to] = [began, began + nanos(period)].map(|at| at as f64 / 1e9);
+        Ok(format!(
+            "from {from:.1} to {to:.1} s {}",
+            what.join(" and ")
+        ))
+    }
+
+    /// Restores a time, or else the newest moment, into a new cluster of this shape. It starts the
+    /// nodes with further flags, waits until they serve, and verifies their history.
+    fn restore(
+        &self,
+        shape: &Options,
+        cluster: u64,
+        time: Option<u64>,
+        flags: &[String],
+        sent: &[Record],
+    ) -> Result<Restored, BenchError> {
+        let began = self.clock.now();
+        let seconds = || (self.clock.now() - began) as f64 / 1e9;
+        let mut nodes = Cluster::new(shape, cluster)?;
+        let times = nodes.restore(&self.store.address(), time, &[])?;
+        let restore_s = seconds();
+        nodes.flags = [&self.options.start_flags, flags].concat();
+        nodes.start_all(&[])?;
+        let mut fleet = Fleet::of(nodes, self.clock, self.stopped);
+        explained(&mut fleet, |fleet| {
+            load::pay_in_every_group(fleet, &self.script)?;
+            let (serves_s, time) = (seconds(), time.unwrap_or(times[0]));
+            let mut tally = proof::check(fleet, &self.script, sent, time)?;
+            if times.iter().any(|restored| *restored != time) {
+                let fault = format!("the nodes have restored the times {times:?}");
+                tally.faults.push(fault);
+            }
+            Ok(Restored {
+                time,
+                nodes: shape.replicas,
+                cores: shape.cores,
+                restore_s,
+                serves_s,
+                transfers: tally.transfers,
+                chains: tally.chains,
+                transfers_after: tally.transfers_after,
+                faults: tally.faults,
+            })
+        })
+    }
+}

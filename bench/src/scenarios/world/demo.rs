@@ -1,0 +1,250 @@
+//! A sample bank on temporary nodes, whose nodes can be killed and whose regions can be cut off.
+//!
+//! The first node of each region starts last, when the sample accounts exist. Whoever reaches its
+//! HTTP API therefore finds them.
+
+mod traffic;
+
+use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use self::traffic::Traffic;
+pub use self::traffic::{CUSTOMERS, Tally};
+use crate::basics::error::BenchError;
+use crate::basics::options::Io;
+use crate::scenarios::world::WorldOptions;
+use crate::scenarios::world::atlas::Atlas;
+use crate::scenarios::world::bank::{Bank, owed};
+use crate::testbed::{free_address, loopback};
+
+const NODES: usize = 3;
+/// The countries of the regions, which are on three continents.
+const COUNTRIES: [&str; 3] = ["de", "us", "jp"];
+/// The ledger of a bank with one region, which is the ISO 4217 code of the euro.
+const EURO: u32 = 978;
+/// The first node's usual ports for the API and the console. The other nodes have the next ones.
+const API_PORT: u16 = 8401;
+const CONSOLE_PORT: u16 = 9401;
+
+/// A node of the demo.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct DemoNode {
+    /// The name by which the user means it: its id, after its region's name if there are several.
+    pub name: String,
+    /// The index of its region.
+    pub region: usize,
+    /// Its address for Quorate's commands.
+    pub address: SocketAddr,
+    /// The address of its HTTP API.
+    pub api: SocketAddr,
+    /// The address of its console.
+    pub console: SocketAddr,
+    /// The city in which it stands, if the demo has several regions.
+    pub city: Option<String>,
+    flags: Vec<String>,
+}
+
+/// A region of the demo.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct DemoRegion {
+    /// The code of its country.
+    pub name: String,
+    /// The ledger of its accounts.
+    pub ledger: u32,
+    /// True while it cannot reach the other regions.
+    pub is_cut: bool,
+}
+
+/// A running demo. Dropping it kills its nodes and removes their folder.
+#[derive(Debug)]
+pub struct Demo {
+    traffic: Traffic,
+    bank: Bank,
+    nodes: Vec<DemoNode>,
+    regions: Vec<DemoRegion>,
+    /// UDP sockets on the numbers of the usual ports, which keep a second demo from taking those of
+    /// a node that is not running.
+    _claims: Vec<UdpSocket>,
+}
+
+impl Demo {
+    /// Starts three nodes, or three regions of three nodes with `has_regions`. Another thread can
+    /// set `stopped` to end the start early.
+    pub fn start(
+        has_regions: bool,
+        io: Io,
+        data_dir: Option<PathBuf>,
+        stopped: Arc<AtomicBool>,
+    ) -> Result<Self, BenchError> {
+        let countries = &COUNTRIES[..if has_regions { COUNTRIES.len() } else { 1 }];
+        let options = WorldOptions {
+            atlas: PathBuf::new(),
+            regions: countries.iter().map(ToString::to_string).collect(),
+            replicas: NODES as u32,
+            decision_nodes: 0,
+            rate: 0.0,
+            abroad: 0,
+            duration: Duration::ZERO,
+            cut: None,
+            kills_deciders: false,
+            io,
+            data_dir,
+            program: None,
+            stopped,
+        };
+        let atlas = Atlas::built_in();
+        let atlas = if has_regions {
+            atlas
+        } else {
+            atlas.without_distances()
+        };
+        let bank = Bank::format(
+            &options,
+            &atlas,
+            super::bank::place(&options, &atlas)?,
+            None,
+            true,
+        )?;
+        let regions = bank.regions.iter().map(|region| DemoRegion {
+            name: region.name.clone(),
+            ledger: if has_regions { region.ledger() } else { EURO },
+            is_cut: false,
+        });
+        let mut claims = Vec::new();
+        let nodes = (0..countries.len() * NODES).map(|at| node(&bank, &atlas, at, &mut claims));
+        let mut demo = Self {
+            traffic: Traffic::default(),
+            nodes: nodes.collect::<Result<_, _>>()?,
+            regions: regions.collect(),
+            bank,
+            _claims: claims,
+        };
+        demo.open()
+            .map_err(|error| error.with_stderr(demo.bank.stderr()))?;
+        Ok(demo)
+    }
+
+    fn open(&mut self) -> Result<(), BenchError> {
+        let (firsts, others): (Vec<usize>, Vec<usize>) =
+            (0..self.nodes.len()).partition(|at| at % NODES == 0);
+        others.into_iter().try_for_each(|at| self.start_node(at))?;
+        for (at, region) in self.regions.iter().enumerate() {
+            self.traffic.open_accounts(&self.bank, at, region.ledger)?;
+        }
+        firsts.into_iter().try_for_each(|at| self.start_node(at))?;
+        for region in &self.bank.regions {
+            self.bank.await_answer(region, 0)?;
+        }
+        self.traffic.begin(&self.bank)
+    }
+
+    /// Returns the folder that holds the files of all nodes.
+    pub fn folder(&self) -> &Path {
+        self.bank.folder()
+    }
+
+    /// Lists the nodes, region by region.
+    pub fn nodes(&self) -> &[DemoNode] {
+        &self.nodes
+    }
+
+    /// Lists the regions.
+    pub fn regions(&self) -> &[DemoRegion] {
+        &self.regions
+    }
+
+    /// Returns the accounts that record what one region owes another: its own, and the other's.
+    pub fn settlement(&self, debtor: usize, creditor: usize) -> [u128; 2] {
+        owed(&self.bank.regions[debtor], &self.bank.regions[creditor])
+    }
+
+    /// Returns whether the node with this index is running.
+    pub fn is_running(&self, node: usize) -> bool {
+        let mut nodes = self.bank.regions[node / NODES].nodes();
+        !nodes.has_ended(node % NODES) && nodes.running().any(|at| at == node % NODES)
+    }
+
+    /// Returns whether a node says that it leads its region.
+    pub fn leads(&self, node: usize) -> bool {
+        self.bank.regions[node / NODES].nodes().leads(node % NODES)
+    }
+
+    /// Starts a node unless it is running.
+    pub fn start_node(&self, node: usize) -> Result<(), BenchError> {
+        let (region, flags) = (&self.bank.regions[node / NODES], &self.nodes[node].flags);
+        match self.is_running(node) {
+            true => Ok(()),
+            false => self.bank.start(region, node % NODES, flags),
+        }
+    }
+
+    /// Kills a node without warning, if it is running.
+    pub fn kill_node(&self, node: usize) -> Result<(), BenchError> {
+        match self.is_running(node) {
+            true => self.bank.regions[node / NODES]
+                .nodes()
+                .kill(&[node % NODES]),
+            false => Ok(()),
+        }
+    }
+
+    /// Cuts a region off from the others, or connects it again.
+    pub fn cut(&mut self, region: usize, is_cut: bool) {
+        self.regions[region].is_cut = is_cut;
+        self.bank.cut(region, false);
+        // The links to another region that is still cut off must stay as they are.
+        let cut = (0..self.regions.len()).filter(|at| self.regions[*at].is_cut);
+        cut.for_each(|at| self.bank.cut(at, true));
+    }
+
+    /// Returns the counts of a region's own payments so far, and of its payments abroad.
+    pub fn tallies(&self, region: usize) -> [Tally; 2] {
+        self.traffic.tallies(region)
+    }
+}
+
+/// Chooses the ports and the flags of a node. It gets its usual ports if they are free.
+fn node(
+    bank: &Bank,
+    atlas: &Atlas,
+    at: usize,
+    claims: &mut Vec<UdpSocket>,
+) -> Result<DemoNode, BenchError> {
+    let (region, place) = (&bank.regions[at / NODES], at % NODES);
+    let mut port = |first: u16| {
+        let usual = loopback(first + at as u16);
+        let claim =
+            UdpSocket::bind(usual).and_then(|claim| TcpListener::bind(usual).and(Ok(claim)));
+        let claimed = claim.map(|claim| claims.push(claim));
+        claimed.map_or_else(|_| free_address(), |()| Ok(usual))
+    };
+    let (api, console, site) = (port(API_PORT)?, port(CONSOLE_PORT)?, region.sites[place]);
+    // A city's second site has a suffix such as "-b".
+    let city = atlas.name(site).split('-').next();
+    let city = city.filter(|_| bank.regions.len() > 1).map(str::to_owned);
+    let mut flags = vec![format!("--http={api}"), format!("--admin={console}")];
+    if let Some((city, [north, east])) = city.as_ref().zip(atlas.position(site)) {
+        flags.extend([
+            format!("--location={city}"),
+            format!("--coordinates={north},{east}"),
+        ]);
+    }
+    Ok(DemoNode {
+        name: format!(
+            "{}{}",
+            city.as_ref().map_or("", |_| &region.name),
+            place + 1
+        ),
+        region: at / NODES,
+        address: region.nodes().address(place),
+        api,
+        console,
+        city,
+        flags,
+    })
+}

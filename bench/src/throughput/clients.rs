@@ -1,0 +1,323 @@
+//! Loads a cluster as applications do: through the ledger client, or through TigerBeetle's protocol.
+//!
+//! ```text
+//! mix           the accounts and the requests of the workloads
+//! sender        one request of a session, and the reads that go with it
+//! verification  opens the accounts before the load, and audits everything after it
+//! ```
+//!
+//! - Every session is a thread with one request in flight. In an open loop, whichever session is free
+//!   takes the next scheduled request, and its latency counts from the scheduled time.
+//! - A run has accounts of its own, in ledgers that hold nothing but the benchmark's. So the cluster may be
+//!   in use, and several machines may load it at once.
+//! - Every transfer must be created. A refusal ends the run with an error.
+
+mod mix;
+mod sender;
+mod verification;
+
+use std::net::SocketAddr;
+
+use engine::LedgerClient;
+use engine::addresses::place::Place;
+use engine::client::discovery::Discovery;
+use engine::clock::SystemClock;
+use net::tigerbeetle::client::{self, Client};
+
+use self::mix::{Mix, Stream};
+use self::sender::Sender;
+use crate::basics::clock::Clock;
+use crate::basics::error::BenchError;
+use crate::basics::host;
+use crate::basics::options::{BATCH_MAX, Options, in_range};
+use crate::basics::progress::Progress;
+use crate::basics::schedule::Schedule;
+use crate::driver::Driver;
+use crate::driver::session::{Session, failed};
+use crate::generator::setup::{Observers, Sight, Watch, await_memory, wait_for_leaders};
+use crate::generator::supervisor::{Supervisor, Worker};
+use crate::measurement::across::Atomicity;
+use crate::nodes::target::{Node, Target};
+use crate::testbed::free_addresses;
+use crate::throughput::assemble::Measured;
+
+/// The first ledger of a run, unless the user names another.
+pub const FIRST_LEDGER: u32 = 900_000;
+/// The largest number of sessions, which is half of what a cluster can have.
+const SESSIONS_MAX: u32 = 128;
+
+/// A cluster that is running already.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Existing {
+    /// A cluster that is reached through the ledger client.
+    Nodes(Discovery),
+    /// The number of a cluster and its gateways, or the replicas of TigerBeetle, in the cluster's order.
+    Gateways(u64, Vec<Place>),
+}
+
+impl Existing {
+    /// Opens the sessions. A target that is reached through gateways has 0 cores and groups, for unknown.
+    fn connect(&self, options: &Options) -> Result<(Target, Vec<Session>), BenchError> {
+        let node = |id, base| Node {
+            id,
+            base,
+            pid: None,
+        };
+        match self {
+            Self::Nodes(discovery) => {
+                let layout = discovery.layout();
+                let nodes = layout.nodes.iter().map(|one| node(one.id, one.address));
+                let target = Target {
+                    cluster: layout.cluster,
+                    nodes: nodes.collect(),
+                    cores: layout.cores.into(),
+                    groups: layout.groups as u32,
+                };
+                let sessions = native(options, || LedgerClient::discovered(discovery.clone()))?;
+                Ok((target, sessions))
+            }
+            Self::Gateways(cluster, places) => {
+                let resolve = |place: &Place| {
+                    let first = place.resolve().ok().and_then(|all| all.first().copied());
+                    first.ok_or_else(|| failed(format!("the host of {place} is unknown")))
+                };
+                let addresses: Vec<SocketAddr> =
+                    places.iter().map(resolve).collect::<Result<_, _>>()?;
+                let nodes = (1..).zip(&addresses).map(|(id, base)| node(id, *base));
+                let target = Target {
+                    cluster: *cluster,
+                    nodes: nodes.collect(),
+                    cores: 0,
+                    groups: 0,
+                };
+                Ok((target, at_gateways(*cluster, &addresses, options)?))
+            }
+        }
+    }
+}
+
+/// The choice of a load that is sent as applications do. The default is plain transfers through the ledger
+/// client, on a temporary cluster.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ClientLoad {
+    /// True for the mix of a bank, and false for plain transfers.
+    pub is_bank: bool,
+    /// True to give plain transfers random ids. Those of a bank always are.
+    pub has_random_ids: bool,
+    /// True to use TigerBeetle's protocol.
+    pub uses_gateways: bool,
+    /// The cluster to load instead of a temporary one. Its accounts and transfers stay there for ever.
+    pub existing: Option<Existing>,
+    /// The first of the consecutive ledgers to use. `None` selects [`FIRST_LEDGER`].
+    pub first_ledger: Option<u32>,
+    /// The wall-clock time before which the load does not begin, in nanoseconds since the Unix epoch.
+    pub not_before_unix_ns: u64,
+}
+
+impl ClientLoad {
+    /// Returns the names of the workload and of the protocol.
+    pub(crate) const fn names(&self) -> (&'static str, &'static str) {
+        (
+            if self.is_bank { "bank" } else { "plain" },
+            if self.uses_gateways {
+                "tigerbeetle"
+            } else {
+                "native"
+            },
+        )
+    }
+
+    /// Returns the options as this load runs them.
+    pub(crate) fn fit(&self, options: &Options) -> Result<Options, BenchError> {
+        in_range(
+            "--clients",
+            options.clients,
+            1,
+            SESSIONS_MAX,
+            "1 to 128 with this workload",
+        )?;
+        Ok(Options {
+            // A bank's request is one transfer longer if it ends with a chain.
+            batch: options.batch.min(BATCH_MAX - u32::from(self.is_bank)),
+            window: 1,
+            accounts_max: options
+                .accounts_max
+                .or(Some(2 * Mix::accounts_per_ledger(options))),
+            ..options.clone()
+        })
+    }
+
+    /// Returns the addresses for the gateways of a temporary cluster, or none if the load needs none.
+    pub(crate) fn gateways(&self, options: &Options) -> Result<Vec<SocketAddr>, BenchError> {
+        match self.uses_gateways {
+            true => free_addresses(options.replicas as usize),
+            false => Ok(Vec::new()),
+        }
+    }
+}
+
+/// Makes one run on a temporary cluster that has just been started.
+pub(crate) fn measure_own(
+    load: &ClientLoad,
+    supervisor: Supervisor,
+    gateways: &[SocketAddr],
+    progress: &mut dyn Progress,
+    watch: Watch,
+) -> Result<Measured, BenchError> {
+    let Supervisor {
+        options,
+        target,
+        clock,
+        ..
+    } = supervisor;
+    let mut observers = Observers::new(target);
+    wait_for_leaders(&mut observers, clock, options.start_limit, progress, watch)?;
+    await_memory(&target, progress, watch)?;
+    let sessions = match load.uses_gateways {
+        true => at_gateways(target.cluster, gateways, options)?,
+        false => native(options, || LedgerClient::new(target.layout()))?,
+    };
+    measure(load, supervisor, sessions, &mut observers, progress, watch)
+}
+
+/// Makes one run on the existing cluster of `load`.
+pub(crate) fn measure_existing(
+    load: &ClientLoad,
+    options: &Options,
+    progress: &mut dyn Progress,
+) -> Result<Measured, BenchError> {
+    let existing = load.existing.as_ref().expect("the caller has checked it");
+    let (target, sessions) = existing.connect(options)?;
+    let is_secured = matches!(existing, Existing::Nodes(found) if found.caller().is_some());
+    let (mut observers, clock) = (Observers::new(&target), Clock::start());
+    // Neither a client's certificate nor TigerBeetle's protocol lets anybody read a server's counters.
+    observers.sight = if is_secured || target.cores == 0 {
+        Sight::None
+    } else {
+        Sight::Optional
+    };
+    let not_before = load.not_before_unix_ns.saturating_sub(clock.unix_ns(0));
+    let supervisor = Supervisor {
+        options,
+        target: (&target).into(),
+        disk: None,
+        clock,
+        not_before,
+    };
+    let measured = measure(
+        load,
+        supervisor,
+        sessions,
+        &mut observers,
+        progress,
+        &mut |_| Ok(()),
+    )?;
+    Ok(Measured {
+        is_secured,
+        is_existing: true,
+        ..measured
+    })
+}
+
+/// Returns sessions that share one ledger client for each of `--threads`.
+fn native(
+    options: &Options,
+    connect: impl Fn() -> Result<LedgerClient, engine::LedgerClientError>,
+) -> Result<Vec<Session>, BenchError> {
+    let clients =
+        (0..options.threads_resolved(host::processors())).map(|_| connect().map_err(failed));
+    let clients: Vec<_> = clients.collect::<Result<_, _>>()?;
+    let session = |client: &LedgerClient| Session::Native(client.clone(), options.settle_limit);
+    Ok(clients
+        .iter()
+        .cycle()
+        .take(options.clients as usize)
+        .map(session)
+        .collect())
+}
+
+/// Registers `options.clients` sessions at these gateways.
+fn at_gateways(
+    cluster: u64,
+    gateways: &[SocketAddr],
+    options: &Options,
+) -> Result<Vec<Session>, BenchError> {
+    let register = |number: u32| {
+        let id = u128::from(crate::generator::workload::mix(SystemClock.wall())) << 64
+            | u128::from(std::process::id()) << 32
+            | u128::from(number);
+        let mut client = client::Options::new(cluster.into(), id, || SystemClock.now().0);
+        client.timeout = options.settle_limit;
+        Ok(Client::connect(gateways, client)?.into())
+    };
+    (0..options.clients).map(register).collect()
+}
+
+fn measure(
+    load: &ClientLoad,
+    supervisor: Supervisor,
+    sessions: Vec<Session>,
+    observers: &mut Observers,
+    progress: &mut dyn Progress,
+    watch: Watch,
+) -> Result<Measured, BenchError> {
+    let Supervisor {
+        options,
+        target,
+        clock,
+        ..
+    } = supervisor;
+    let groups = if target.groups == 0 {
+        options.groups
+    } else {
+        target.groups
+    };
+    // Runs on several machines have the same seed, and may start within the same millisecond.
+    let chance =
+        crate::generator::workload::mix(SystemClock.now().0 ^ u64::from(std::process::id()) << 40);
+    let mix = &Mix::new(
+        load,
+        options,
+        groups,
+        clock.started_unix_ms() << 16 | chance >> 48,
+    )?;
+    verification::open(&sessions[0], mix, progress)?;
+    let (seed, batch) = (options.seed ^ chance, f64::from(options.batch));
+    let schedule = |rate| Schedule::new(seed, 0, 1, options.arrival, rate / batch);
+    let driver = &Driver::new(clock, options.rate.map(schedule));
+    let mut sent = vec![Vec::new(); sessions.len()];
+    let mut workers: Vec<Worker> = Vec::new();
+    for (number, (session, sent)) in sessions.iter().zip(&mut sent).enumerate() {
+        let sender = Sender {
+            session,
+            stream: Stream::new(mix, number),
+            sent,
+            clock,
+        };
+        workers.push(Box::new(|signals, gate| {
+            sender.run(
+                driver.clone(),
+                gate.pass()?,
+                options.hlog.is_some(),
+                signals,
+            )
+        }));
+    }
+    let mut loaded = supervisor.run(workers, observers, progress, watch)?;
+    // One session's gaps say nothing about a schedule that all sessions share.
+    loaded.tally.gaps.clear();
+    Ok(Measured {
+        correctness: verification::verify(&sessions, mix, &sent, clock, progress)?,
+        loaded,
+        chains: Atomicity::default(),
+        clock,
+        disk: supervisor.disk.cloned(),
+        target: target.target.clone(),
+        is_secured: false,
+        is_existing: false,
+        run_id: mix.run,
+        backup: None,
+    })
+}

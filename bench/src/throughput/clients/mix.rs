@@ -1,0 +1,299 @@
+//! The accounts and the requests of the workloads `plain` and `bank`.
+//!
+//! A session's requests depend only on the seed and on their numbers, so the verification makes them again.
+
+use std::collections::VecDeque;
+
+use ledger::account::{Account, AccountFlags};
+use ledger::transfer::{Transfer, TransferFlags};
+
+use super::{ClientLoad, FIRST_LEDGER};
+use crate::basics::error::BenchError;
+use crate::basics::options::Options;
+use crate::generator::choice::Choice;
+use crate::generator::workload::mix;
+
+/// The `user_data_64` by which the benchmark knows its own accounts.
+pub(super) const MARK: u64 = u64::from_be_bytes(*b"q-bench!");
+/// A bank reads one balance for so many transfers, and one statement for so many.
+pub(super) const TRANSFERS_PER_BALANCE: u64 = 4;
+pub(super) const TRANSFERS_PER_STATEMENT: u64 = 1_000;
+/// The skew of a bank's accounts, unless `--zipf` gives another.
+const ZIPF: f64 = 0.99;
+/// The opening balance of a bank's accounts, which no run uses up.
+const FUNDS: u128 = 1 << 40;
+
+/// The `code` of each kind of transfer.
+const PAYMENT: u16 = 1;
+const HOLD: u16 = 2;
+const FEE: u16 = 3;
+const EXCHANGE: u16 = 4;
+const DEPOSIT: u16 = 5;
+
+/// The accounts that follow the customers in each ledger.
+#[derive(Clone, Copy)]
+enum Own {
+    Source,
+    Fees,
+    Liquidity,
+}
+
+/// The workload of one run.
+pub(super) struct Mix {
+    /// The upper half of the run's ids, which begins with its start time.
+    pub(super) run: u64,
+    pub(super) is_bank: bool,
+    has_random_ids: bool,
+    seed: u64,
+    pub(super) ledgers: std::ops::Range<u32>,
+    customers: u32,
+    choice: Choice,
+    batch: u64,
+}
+
+impl Mix {
+    /// Creates the workload for a cluster with this many groups. Consecutive ledgers lie in different groups.
+    pub(super) fn new(
+        load: &ClientLoad,
+        options: &Options,
+        groups: u32,
+        run: u64,
+    ) -> Result<Self, BenchError> {
+        let first = load.first_ledger.unwrap_or(FIRST_LEDGER);
+        let count = groups.min(options.clients).max(1 + u32::from(load.is_bank));
+        let end = first
+            .checked_add(count)
+            .filter(|_| first > 0)
+            .ok_or(BenchError::Option {
+                option: "--first-ledger",
+                given: first.to_string(),
+                wanted: "above 0, and leave room for a ledger in each group",
+            })?;
+        let zipf = options.zipf.or(load.is_bank.then_some(ZIPF));
+        Ok(Self {
+            run,
+            is_bank: load.is_bank,
+            has_random_ids: load.is_bank || load.has_random_ids,
+            seed: mix(options.seed),
+            ledgers: first..end,
+            customers: options.accounts,
+            choice: zipf.map_or(Choice::uniform(options.accounts), |skew| {
+                Choice::zipf(options.accounts, skew)
+            }),
+            batch: options.batch.into(),
+        })
+    }
+
+    pub(super) fn accounts_per_ledger(options: &Options) -> u64 {
+        u64::from(options.accounts) + 3
+    }
+
+    /// Returns the number of accounts in all ledgers.
+    pub(super) fn account_count(&self) -> usize {
+        self.ledgers.len() * (self.customers as usize + 3)
+    }
+
+    fn account_id(&self, ledger: u32, number: u32) -> u128 {
+        let before = u64::from(ledger - self.ledgers.start) * u64::from(self.customers + 3);
+        u128::from(self.run) << 64 | u128::from(before + u64::from(number))
+    }
+
+    fn own(&self, ledger: u32, role: Own) -> u128 {
+        self.account_id(ledger, self.customers + role as u32)
+    }
+
+    pub(super) fn accounts(&self) -> impl Iterator<Item = Account> {
+        self.ledgers.clone().flat_map(move |ledger| {
+            (0..self.customers + 3).map(move |number| {
+                let mut account = Account::new(self.account_id(ledger, number), ledger, 1);
+                account.user_data_64 = MARK.into();
+                match self.is_bank && account.id != self.own(ledger, Own::Source) {
+                    true => account.with_flags(AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS),
+                    false => account,
+                }
+            })
+        })
+    }
+
+    /// Returns the transfers that pay the opening balances of the accounts with a limit.
+    pub(super) fn deposits(&self) -> impl Iterator<Item = Transfer> {
+        self.accounts()
+            .filter(|account| account.flags.get() != 0)
+            .map(|account| {
+                let (ledger, id) = (account.ledger.get(), account.id.get());
+                Transfer::new(id, ledger, DEPOSIT)
+                    .between(self.own(ledger, Own::Source), id)
+                    .with_amount(FUNDS)
+            })
+    }
+
+    /// Returns the id of a transfer. It is above those of the deposits, and rises with the request's number.
+    fn transfer_id(&self, request: u64, position: usize) -> u128 {
+        let (mut high, mut low) = (self.run, 1 << 63 | request << 16 | position as u64);
+        if self.has_random_ids {
+            high ^= mix(low);
+            low ^= mix(high);
+        }
+        u128::from(high) << 64 | u128::from(low)
+    }
+}
+
+/// The requests of one session.
+pub(super) struct Stream<'a> {
+    pub(super) mix: &'a Mix,
+    ledger: u32,
+    /// The state of the random numbers for writes, and that for reads.
+    dice: [u64; 2],
+    /// The number of transfers so far, and the number that full batches would have had.
+    pub(super) made: u64,
+    due: u64,
+    /// The holds of earlier requests that have not been posted yet.
+    holds: VecDeque<Transfer>,
+}
+
+impl<'a> Stream<'a> {
+    pub(super) fn new(of: &'a Mix, session: usize) -> Self {
+        Self {
+            mix: of,
+            ledger: of.ledgers.start + (session % of.ledgers.len()) as u32,
+            dice: [0, 1].map(|kind| mix(of.seed ^ (2 * session as u64 + kind))),
+            made: 0,
+            due: 0,
+            holds: VecDeque::new(),
+        }
+    }
+
+    fn draw(&mut self, kind: usize) -> u64 {
+        self.dice[kind] = self.dice[kind].wrapping_add(1);
+        mix(self.dice[kind])
+    }
+
+    /// Returns a customer to read about.
+    pub(super) fn reader(&mut self) -> u128 {
+        let number = self.mix.choice.draw(self.draw(1));
+        self.mix.account_id(self.ledger, number)
+    }
+
+    /// Replaces `transfers` with those of the request with this number. A request that ends with a chain
+    /// has one transfer too many, and the next then has one less, which may leave it empty.
+    pub(super) fn fill(&mut self, request: u64, transfers: &mut Vec<Transfer>) {
+        transfers.clear();
+        self.due += self.mix.batch;
+        while self.made + (transfers.len() as u64) < self.due {
+            self.add_payment(transfers);
+        }
+        for (position, transfer) in transfers.iter_mut().enumerate() {
+            transfer.id = self.mix.transfer_id(request, position).into();
+        }
+        self.made += transfers.len() as u64;
+        self.holds.extend(
+            transfers
+                .iter()
+                .filter(|one| one.flags().has(TransferFlags::PENDING)),
+        );
+    }
+
+    /// Appends the transfers of one payment, without their ids.
+    fn add_payment(&mut self, transfers: &mut Vec<Transfer>) {
+        let (of, ledger, bits) = (self.mix, self.ledger, self.draw(0));
+        let (payer, payee) = (of.choice.draw(self.draw(0)), of.choice.draw(self.draw(0)));
+        let payee = if payee == payer {
+            (payer + 1) % of.customers
+        } else {
+            payee
+        };
+        let (from, amount) = (of.account_id(ledger, payer), 1 + u128::from(bits >> 50));
+        let transfer = |code, from, to| {
+            Transfer::new(0, ledger, code)
+                .between(from, to)
+                .with_amount(amount)
+        };
+        let payment = |code| transfer(code, from, of.account_id(ledger, payee));
+        match if of.is_bank { bits % 100 } else { 0 } {
+            55..70 => transfers.push(payment(HOLD).pending(0)),
+            70..85 if !self.holds.is_empty() => {
+                let hold = self.holds.pop_front().expect("there is one");
+                let (pending_id, flags) = (hold.id, TransferFlags::POST_PENDING_TRANSFER.0.into());
+                transfers.push(Transfer {
+                    pending_id,
+                    flags,
+                    ..hold
+                });
+            }
+            85..95 => transfers.extend([
+                payment(PAYMENT).with_flags(TransferFlags::LINKED),
+                transfer(FEE, from, of.own(ledger, Own::Fees)).with_amount(1 + amount / 100),
+            ]),
+            95.. => {
+                let step = 1 + (bits >> 8) as u32 % (of.ledgers.len() as u32 - 1);
+                let other =
+                    of.ledgers.start + (ledger - of.ledgers.start + step) % of.ledgers.len() as u32;
+                let bought = transfer(
+                    EXCHANGE,
+                    of.own(other, Own::Liquidity),
+                    of.account_id(other, payer),
+                );
+                transfers.extend([
+                    transfer(EXCHANGE, from, of.own(ledger, Own::Liquidity))
+                        .with_flags(TransferFlags::LINKED),
+                    Transfer {
+                        ledger: other.into(),
+                        ..bought
+                    },
+                ]);
+            }
+            _ => transfers.push(payment(PAYMENT)),
+        }
+    }
+}
+
+#[test]
+fn a_bank_has_every_kind_of_payment_even_in_batches_of_one() {
+    for batch in [1, 100] {
+        let load = ClientLoad {
+            is_bank: true,
+            ..ClientLoad::default()
+        };
+        let bank = Mix::new(
+            &load,
+            &Options {
+                batch,
+                ..Options::default()
+            },
+            3,
+            7,
+        )
+        .unwrap();
+        let (mut stream, mut request, mut all) = (Stream::new(&bank, 1), Vec::new(), Vec::new());
+        for number in 0..u64::from(115_000 / batch) {
+            stream.fill(number, &mut request);
+            assert!(
+                request
+                    .last()
+                    .is_none_or(|last| !last.flags().has(TransferFlags::LINKED))
+            );
+            all.extend_from_slice(&request);
+        }
+        assert!((115_000..=115_001).contains(&all.len()));
+        let percent = |is: &dyn Fn(&Transfer) -> bool| {
+            (all.iter().filter(|one| is(one)).count() + 500) / 1_000
+        };
+        let has = |flags| percent(&|one| one.flags().has(flags));
+        assert_eq!(
+            [
+                has(TransferFlags::PENDING),
+                has(TransferFlags::POST_PENDING_TRANSFER)
+            ],
+            [15, 15]
+        );
+        assert_eq!(
+            [
+                percent(&|one| one.code == FEE),
+                percent(&|one| one.ledger != FIRST_LEDGER + 1)
+            ],
+            [10, 5]
+        );
+        assert!(percent(&|one| one.debit_account_id == bank.account_id(FIRST_LEDGER + 1, 0)) >= 10);
+        assert!(!all.is_sorted_by_key(|one| one.id.get()));
+    }
+}

@@ -1,0 +1,109 @@
+//! One session's requests during the load, and the reads that go with them.
+
+use std::sync::atomic::Ordering;
+
+use ledger::filter::AccountFilter;
+use zerocopy::FromZeros;
+
+use super::mix::{Stream, TRANSFERS_PER_BALANCE, TRANSFERS_PER_STATEMENT};
+use crate::basics::clock::Clock;
+use crate::basics::error::BenchError;
+use crate::driver::Driver;
+use crate::driver::session::{Session, failed};
+use crate::generator::task::{Done, Signals};
+use crate::measurement::tally::{Departure, Tally, Timeline};
+
+/// The number of an account's latest transfers that a statement has.
+const STATEMENT_LINES: u32 = 20;
+/// A scheduled request is dropped if no session is free for it until this long after the load's end.
+const GRACE_NS: u64 = 1_000_000_000;
+
+/// One session's part of the load.
+pub(super) struct Sender<'a> {
+    pub(super) session: &'a Session,
+    pub(super) stream: Stream<'a>,
+    /// The numbers of this session's requests.
+    pub(super) sent: &'a mut Vec<u64>,
+    pub(super) clock: Clock,
+}
+
+impl Sender<'_> {
+    pub(super) fn run(
+        mut self,
+        mut driver: Driver,
+        timeline: Timeline,
+        intervals: bool,
+        signals: &Signals,
+    ) -> Result<Done, BenchError> {
+        let (mut tally, mut transfers) = (Tally::new(timeline, intervals), Vec::new());
+        driver.period = timeline.begin..timeline.close;
+        let is_running = || !signals.stop.load(Ordering::Relaxed);
+        driver.repeat(is_running, |request| {
+            if request.free > timeline.close + GRACE_NS {
+                tally.dropped += 1;
+                return Ok(());
+            }
+            let before = self.stream.made;
+            self.stream.fill(request.number, &mut transfers);
+            self.sent.push(request.number);
+            if transfers.is_empty() {
+                return Ok(());
+            }
+            let departure = Departure {
+                intended: request.due,
+                ready: request.due.max(request.free),
+            };
+            tally.departs(departure, self.clock.now());
+            self.session.create(&transfers)?;
+            let now = self.clock.now();
+            tally.completed(departure, now);
+            tally.accepts(transfers.len() as u64, now);
+            (signals.acknowledged).store(self.stream.made, Ordering::Relaxed);
+            match self.stream.mix.is_bank {
+                true => self.read(before, &mut tally),
+                false => Ok(()),
+            }
+        })?;
+        Ok(Done {
+            tally,
+            logs: Vec::new(),
+            chains: None,
+        })
+    }
+
+    /// Makes the reads that go with the transfers since the first `before`.
+    fn read(&mut self, before: u64, tally: &mut Tally) -> Result<(), BenchError> {
+        let made = self.stream.made;
+        let due = |every| before / every..made / every;
+        let ids = Vec::from_iter(due(TRANSFERS_PER_BALANCE).map(|_| self.stream.reader()));
+        if !ids.is_empty() {
+            let left = self.clock.now();
+            let found = self.session.lookup_accounts(&ids)?;
+            tally.has_read("client.balances", left, self.clock.now());
+            if !found.iter().map(|account| account.id.get()).eq(ids) {
+                return Err(failed(
+                    "a lookup of balances returned other accounts than it named",
+                ));
+            }
+        }
+        for _ in due(TRANSFERS_PER_STATEMENT) {
+            let (mut filter, left) = (AccountFilter::new_zeroed(), self.clock.now());
+            (filter.account_id, filter.limit) =
+                (self.stream.reader().into(), STATEMENT_LINES.into());
+            filter.flags =
+                (AccountFilter::DEBITS | AccountFilter::CREDITS | AccountFilter::REVERSED).into();
+            let lines = self.session.statement(filter)?;
+            tally.has_read("client.statement", left, self.clock.now());
+            let mut sides = lines
+                .iter()
+                .map(|line| [line.debit_account_id, line.credit_account_id]);
+            // Every account has at least its deposit.
+            if lines.is_empty() || !sides.all(|sides| sides.contains(&filter.account_id)) {
+                return Err(failed(
+                    "a statement is empty, or has a transfer of other accounts",
+                ));
+            }
+        }
+        Ok(())
+    }
+}
