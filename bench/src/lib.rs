@@ -15,8 +15,16 @@
 //! | `analysis` | merges, compares and draws saved reports |
 //! | `scenarios` | rolling changes, restores, regions, faults and the other benchmarks |
 //!
-//! The folders are private. Their public modules are exported at the root.
+//! The folders are private. Their public modules are exported at the root. The modules `faults` and
+//! `years` need the default feature `campaigns`.
 #![forbid(unsafe_code)]
+#![cfg_attr(
+    not(feature = "campaigns"),
+    allow(
+        dead_code,
+        reason = "some tools of the lower folders serve only the campaigns"
+    )
+)]
 
 pub mod analysis;
 mod basics;
@@ -33,7 +41,9 @@ pub use basics::{clock, error, host, options, program, progress, schedule, text,
 pub use generator::{acks, choice, wire, workload};
 pub use measurement::{across, hiccup, hlog, report, stages, trend, verdict, warning};
 pub use nodes::{status, target};
-pub use scenarios::{drill, exchanges, faults, reads, roll, sites, world, years};
+pub use scenarios::{drill, exchanges, reads, roll, sites, world};
+#[cfg(feature = "campaigns")]
+pub use scenarios::{faults, years};
 pub use throughput::{backup_age, clients, cluster, details, sweep};
 
 pub use basics::{error::BenchError, options::Options, progress::Progress};

@@ -4,10 +4,12 @@
 
 pub mod drill;
 pub mod exchanges;
+#[cfg(feature = "campaigns")]
 pub mod faults;
 pub(crate) mod fleet;
 pub mod reads;
 pub mod roll;
 pub mod sites;
 pub mod world;
+#[cfg(feature = "campaigns")]
 pub mod years;
