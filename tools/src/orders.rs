@@ -113,7 +113,7 @@ impl<'a> Survey<'a> {
     /// Fails unless the cluster's level supports membership changes.
     pub(crate) fn check_level(&self) -> Result<(), Failure> {
         match self.level() {
-            LEVEL_OF_MEMBERS.. => Ok(()),
+            level if raft::levels::Features::of(level).membership_changes => Ok(()),
             level => Err(self.failure(
                 &cluster::NOT_UPGRADED,
                 format!(

@@ -5,8 +5,8 @@
 //! - A command starts at `max(its time, last timestamp + 1)`. From there, each pending transfer
 //!   that expires uses one timestamp, and then each event uses one, whether it succeeds or fails.
 //!   Timestamps therefore increase strictly over the entire log, whatever the leaders' clocks do.
-//! - From [`LANES_LEVEL`] on, a group uses only the timestamps of its lane.
-//! - From [`BACKUP_LEVEL`] on, a request to reserve or resolve is executed only by a command that
+//! - From level 3 on, a group uses only the timestamps of its lane.
+//! - From level 5 on, a request to reserve or resolve is executed only by a command that
 //!   starts after the timestamp that the request has seen. Until then it is answered "busy".
 //! - A command that cannot be parsed changes nothing and has an empty reply. `admit` keeps such
 //!   commands out of the log, but a replica must not stop if one gets in anyway.
@@ -24,7 +24,7 @@ use std::sync::{Arc, OnceLock};
 
 use raft::caller::{self, Caller};
 use raft::ids::Index;
-use raft::levels::ORIGINS_LEVEL;
+use raft::levels::Features;
 use raft::old_history::{OldHistory, Recall};
 use raft::residency::Residency;
 use raft::sender::Sender;
@@ -55,11 +55,7 @@ use crate::persist::snapshot::{Clock, Snapshot};
 use crate::query::audit::{Audit, Totals};
 use crate::records::account::Account;
 use crate::records::credit_limit::CreditLimit;
-use crate::records::limits::{
-    AHEAD_MAX, BACKUP_LEVEL, COMMAND_TIME_MAX, CREDIT_LIMITS_LEVEL, HORIZON_LEVEL, LANES_LEVEL,
-    LONG_BOOKS_LEVEL, Limits, LimitsError, PACKING_LEVEL, RULES_LEVEL, SAFE_RETRIES_LEVEL,
-    SPARSE_LEVEL, TRANSACTIONS_LEVEL,
-};
+use crate::records::limits::{AHEAD_MAX, COMMAND_TIME_MAX, Limits, LimitsError};
 use crate::records::mark::Marks;
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::status::CreateResult;
@@ -79,10 +75,8 @@ pub struct Ledger {
     books: Books,
     /// The last timestamp that was assigned; 0 before the first.
     timestamp: u64,
-    /// The group's lane of timestamps. It is used only if `keeps_lane` is true, which depends on
-    /// the group's level.
+    /// The group's lane of timestamps. It is used only if the group's level has lanes.
     own_lane: Lane,
-    keeps_lane: bool,
     /// The numbers of the group and of its cluster, on which applying an entry never depends.
     group: u64,
     cluster: Option<u64>,
@@ -150,7 +144,6 @@ impl Ledger {
             books: Books::new(&limits, hasher),
             timestamp: 0,
             own_lane: Lane::ALL,
-            keeps_lane: false,
             group: 0,
             cluster: None,
             digest: Digest::default(),
@@ -252,7 +245,7 @@ impl Ledger {
     }
 
     const fn lane(&self) -> Lane {
-        if self.keeps_lane {
+        if self.books.features.lanes {
             self.own_lane
         } else {
             Lane::ALL
@@ -335,7 +328,7 @@ impl Ledger {
                     transacting.resolve(&asked[at])
                 });
             }
-            Write::MarkMoment(_) if self.level() < BACKUP_LEVEL => {}
+            Write::MarkMoment(_) if !self.books.features.backup => {}
             Write::MarkMoment(body) => self.mark(body.get() & 1 == 1, command, reply),
             Write::RaiseLimits(asked) => {
                 asked.iter().for_each(|most| self.books.raise_limits(most));
@@ -343,7 +336,7 @@ impl Ledger {
             }
             Write::AcceptLoss(records) => self.accept_loss(records, command.index),
             Write::MarkPartnerPayments(marked) => {
-                if self.books.has_safe_retries {
+                if self.books.features.safe_retries {
                     marked.iter().for_each(|one| self.books.partners.mark(one));
                 }
             }
@@ -380,7 +373,7 @@ impl Ledger {
         match Request::parse(command.operation, command.payload) {
             Ok(Request::Write(
                 Write::PutRules(_) | Write::AdoptRules(_) | Write::AmendAccounts(_),
-            )) if self.level() < RULES_LEVEL => {}
+            )) if !self.books.features.rules => {}
             Ok(Request::Write(request)) => {
                 match caller {
                     _ if !self.must_name(command.operation) => {}
@@ -430,7 +423,7 @@ impl Ledger {
     ) {
         // A restore takes or leaves a whole command by its start, which is before its expiries.
         let start = time.min(COMMAND_TIME_MAX).max(self.timestamp + 1);
-        let keeps_order = self.level() >= BACKUP_LEVEL;
+        let keeps_order = self.books.features.backup;
         let at = self.begin(time);
         self.books.transactions.waiters.forget_absent(at.first);
         let mut transacting = Transacting {
@@ -531,7 +524,7 @@ impl Ledger {
                         .iter()
                         .all(|event| transfers.find(event.id.get()).is_none())
             }
-            Write::Reserve(asked) if self.level() >= LONG_BOOKS_LEVEL => {
+            Write::Reserve(asked) if self.books.features.growing_tables => {
                 let mut asked = asked.iter();
                 asked.len() > 0
                     && asked.all(|(head, own)| {
@@ -545,29 +538,33 @@ impl Ledger {
 
     /// Returns the limits that the tables will have after automatic growth.
     fn grown(&self) -> TableRows {
-        let wanted = self.growth.filter(|_| self.level() >= LONG_BOOKS_LEVEL);
+        let wanted = self.growth.filter(|_| self.books.features.growing_tables);
         self.books.grown(&self.limits, &wanted.unwrap_or_default())
     }
 }
 
-/// Returns the minimum level for a request, and whether the request adds rows and is therefore
-/// subject to backpressure from chapter writing.
-fn demands(request: &Write<'_>) -> (u8, bool) {
+/// Returns whether a group with these features can execute a request, and whether the request adds
+/// rows and is therefore subject to backpressure from chapter writing.
+fn demands(request: &Write<'_>, features: &Features) -> (bool, bool) {
     let is_at_home = |head: &Reserve| head.context().has(Context::AT_HOME);
     match request {
-        Write::Pulse(()) | Write::CreateAccounts(_) => (0, false),
-        Write::CreateTransfers(_) => (0, true),
-        Write::Resolve(asked) if addresses_a_gate(asked) => (SAFE_RETRIES_LEVEL, true),
+        Write::Pulse(()) | Write::CreateAccounts(_) => (true, false),
+        Write::CreateTransfers(_) => (true, true),
+        Write::Resolve(asked) if addresses_a_gate(asked) => (features.intents, true),
         Write::Reserve(asked) if asked.iter().any(|(head, _)| is_at_home(head)) => {
-            (SAFE_RETRIES_LEVEL, true)
+            (features.intents, true)
         }
-        Write::MarkPartnerPayments(_) => (SAFE_RETRIES_LEVEL, false),
-        Write::Reserve(_) | Write::Resolve(_) | Write::CloseTime(_) => (TRANSACTIONS_LEVEL, true),
-        Write::SetCreditLimits(_) => (CREDIT_LIMITS_LEVEL, true),
-        Write::MarkMoment(_) => (BACKUP_LEVEL, false),
-        Write::RaiseLimits(_) => (LONG_BOOKS_LEVEL, false),
-        Write::AcceptLoss(_) => (ORIGINS_LEVEL, false),
-        Write::PutRules(_) | Write::AdoptRules(_) | Write::AmendAccounts(_) => (RULES_LEVEL, true),
+        Write::MarkPartnerPayments(_) => (features.safe_retries, false),
+        Write::Reserve(_) | Write::Resolve(_) | Write::CloseTime(_) => {
+            (features.transactions, true)
+        }
+        Write::SetCreditLimits(_) => (features.credit_limits, true),
+        Write::MarkMoment(_) => (features.backup, false),
+        Write::RaiseLimits(_) => (features.growing_tables, false),
+        Write::AcceptLoss(_) => (features.origins, false),
+        Write::PutRules(_) | Write::AdoptRules(_) | Write::AmendAccounts(_) => {
+            (features.rules, true)
+        }
     }
 }
 
@@ -594,8 +591,8 @@ impl StateMachine for Ledger {
         let Request::Write(request) = request else {
             return Ok(Admission::Read);
         };
-        let (level, adds) = demands(&request);
-        if self.level() < level {
+        let (is_supported, adds) = demands(&request, &self.books.features);
+        if !is_supported {
             // A replica that runs an older version would ignore the command and diverge.
             return Err(Refusal::UnknownOperation);
         }
@@ -618,15 +615,15 @@ impl StateMachine for Ledger {
     fn is_early(&self, sender: Sender, operation: u8, payload: &[u8]) -> bool {
         let (lane, last) = (self.lane(), self.timestamp);
         crate::seen::is_early(sender, lane, operation, payload)
-            || self.level() >= BACKUP_LEVEL
+            || self.books.features.backup
                 && crate::seen::would_lose_order(sender, lane, last, operation, payload)
     }
 
     fn has_room(&self, operation: u8, events: &[u8]) -> bool {
-        // Below that level a replica with an older version would execute the request, so this one
-        // must too.
+        // Without growing tables, a replica with an older version would execute the request, so
+        // this one must too.
         match operation {
-            _ if self.level() < LONG_BOOKS_LEVEL => true,
+            _ if !self.books.features.growing_tables => true,
             operation::CREATE_ACCOUNTS => self.books.has_room_for_accounts(events),
             operation::CREATE_TRANSFERS => self.books.has_room_for_transfers(events),
             _ => true,
@@ -640,7 +637,7 @@ impl StateMachine for Ledger {
                 let accounts = <[Account]>::ref_from_bytes(events).unwrap_or_default();
                 accounts.iter().any(|event| books.holds_account(event))
             }
-            operation::CREATE_TRANSFERS if books.has_safe_retries => {
+            operation::CREATE_TRANSFERS if books.features.safe_retries => {
                 let transfers = <[Transfer]>::ref_from_bytes(events).unwrap_or_default();
                 books.transactions.hold(transfers) || !books.held_places(transfers).is_empty()
             }
@@ -729,15 +726,7 @@ impl StateMachine for Ledger {
     }
 
     fn level(&self) -> u8 {
-        let rows = self.books.transfers.rows();
-        match rows.chapter_set().shape().whole {
-            Some(_) if rows.old().has_origins => ORIGINS_LEVEL,
-            Some(_) if self.books.has_safe_retries => SAFE_RETRIES_LEVEL,
-            Some(_) if rows.sparse_from().is_some() => SPARSE_LEVEL,
-            Some(_) if self.keeps_lane => LANES_LEVEL,
-            Some(_) => LONG_BOOKS_LEVEL,
-            None => rows.packed_from().map_or(0, |_| PACKING_LEVEL),
-        }
+        self.books.features.level
     }
 
     fn assign_group(&mut self, group: u64, groups: u64) {
@@ -745,10 +734,10 @@ impl StateMachine for Ledger {
     }
 
     fn raise(&mut self, level: u8) {
-        self.keeps_lane |= level >= LANES_LEVEL;
-        self.books.has_safe_retries |= level >= SAFE_RETRIES_LEVEL;
+        let features = Features::of(level);
+        self.books.features = Features::of(level.max(self.level()));
         let transfers = &mut self.books.transfers;
-        if level >= PACKING_LEVEL && transfers.rows().packed_from().is_none() {
+        if features.packed_rows && transfers.rows().packed_from().is_none() {
             transfers.pack_from(Some(transfers.len()));
         }
         let chapter_set = transfers.rows().chapter_set();
@@ -757,16 +746,15 @@ impl StateMachine for Ledger {
         let finished = chapter_set
             .shape()
             .finished(transfers.len(), chapter_set.row_bits());
-        if level >= LONG_BOOKS_LEVEL && finished.whole.is_none() {
+        if features.growing_tables && finished.whole.is_none() {
             transfers.lengthen(finished.highest());
         }
-        if level >= SPARSE_LEVEL && transfers.rows().sparse_from().is_none() {
+        if features.sparse_indexes && transfers.rows().sparse_from().is_none() {
             transfers.thin_out_from(finished.middle());
         }
-        if level >= HORIZON_LEVEL {
+        if features.horizon {
             transfers.raise_ceiling();
         }
-        transfers.rows_mut().old_mut().has_origins |= level >= ORIGINS_LEVEL;
     }
 
     fn query(&self, operation: u8, payload: &[u8], reply: &mut Vec<u8>) {
@@ -830,7 +818,6 @@ impl StateMachine for Ledger {
     fn begin_snapshot(&mut self) -> bool {
         let clock = Clock {
             timestamp: self.timestamp,
-            keeps_lane: self.keeps_lane,
             digest: self.digest,
         };
         let digest = self.digest();
@@ -872,8 +859,7 @@ impl StateMachine for Ledger {
     fn end_restore(&mut self) -> Result<(), RestoreError> {
         let restore = self.restore.take().ok_or(RestoreError::Incomplete)?;
         let ended = restore.end(&mut self.books).and_then(|(clock, expected)| {
-            (self.timestamp, self.keeps_lane) = (clock.timestamp, clock.keeps_lane);
-            self.digest = clock.digest;
+            (self.timestamp, self.digest) = (clock.timestamp, clock.digest);
             if self.digest() == expected {
                 Ok(())
             } else {

@@ -1,4 +1,4 @@
-//! The list of all format levels.
+//! The list of all format levels, and the features that each of them has.
 //!
 //! A group's level determines the formats and operations that it may use, and includes all lower
 //! levels. Log entries carry the level, so every replica changes its behaviour at the same entry
@@ -48,3 +48,86 @@ pub const ORIGINS_LEVEL: u8 = 6;
 
 /// The highest level that this version supports.
 pub const LEVEL_MAX: u8 = 6;
+
+/// What a group or a node can do at its level. Code tests these fields, and compares no levels.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Features {
+    /// The level, which is at most [`LEVEL_MAX`].
+    pub level: u8,
+    /// Log entries and chapters store their rows packed.
+    pub packed_rows: bool,
+    /// A group takes part in cross-group transactions.
+    pub transactions: bool,
+    /// Accounts may have credit limits.
+    pub credit_limits: bool,
+    /// Members can change, and every kind of log entry carries the level.
+    pub membership_changes: bool,
+    /// A node understands relayed packets.
+    pub relay: bool,
+    /// The limits of tables can be raised, and requests wait at a full table.
+    pub growing_tables: bool,
+    /// Each group assigns only the timestamps of its own lane.
+    pub lanes: bool,
+    /// Indexes above tier 0 are sparse.
+    pub sparse_indexes: bool,
+    /// Cross-group transactions have intents instead of reservations.
+    pub intents: bool,
+    /// A repeated event gets a truthful answer, also after an import or a restore.
+    pub safe_retries: bool,
+    /// A group's manifest in the object store may have pages.
+    pub manifest_pages: bool,
+    /// A group accepts the barriers of a backup.
+    pub backup: bool,
+    /// A node can compare its log and its keys with those of a peer.
+    pub log_comparison: bool,
+    /// The sessions of ledger clients belong to their certificates.
+    pub certified_sessions: bool,
+    /// A group has a horizon, below which its transfers are not mapped.
+    pub horizon: bool,
+    /// A group accepts rules, and its entries may name their callers.
+    pub rules: bool,
+    /// A history has an origin, and an operator can accept the loss of old rows.
+    pub origins: bool,
+    /// Rules have all kinds of totals, and no operation gets around them.
+    pub strict_rules: bool,
+    /// Events that wait for a transaction get their turn in order.
+    pub fair_waiting: bool,
+    /// A ledger client can run its chains outside of its session.
+    pub sessionless_chains: bool,
+    /// The id of a new account is checked against all groups of the cluster.
+    pub unique_account_ids: bool,
+}
+
+impl Features {
+    /// Returns the features of a level.
+    #[inline]
+    #[must_use]
+    pub fn of(level: impl Into<u64>) -> Self {
+        let level = level.into().min(LEVEL_MAX.into()) as u8;
+        Self {
+            level,
+            packed_rows: level >= PACKING_LEVEL,
+            transactions: level >= TRANSACTIONS_LEVEL,
+            credit_limits: level >= CREDIT_LIMITS_LEVEL,
+            membership_changes: level >= MEMBERS_LEVEL,
+            relay: level >= RELAY_LEVEL,
+            growing_tables: level >= LONG_BOOKS_LEVEL,
+            lanes: level >= LANES_LEVEL,
+            sparse_indexes: level >= SPARSE_LEVEL,
+            intents: level >= SAFE_RETRIES_LEVEL,
+            safe_retries: level >= SAFE_RETRIES_LEVEL,
+            manifest_pages: level >= MANIFEST_PAGES_LEVEL,
+            backup: level >= BACKUP_LEVEL,
+            log_comparison: level >= COMPARISONS_LEVEL,
+            certified_sessions: level >= CERTIFIED_ORIGINS_LEVEL,
+            horizon: level >= HORIZON_LEVEL,
+            rules: level >= RULES_LEVEL,
+            origins: level >= ORIGINS_LEVEL,
+            strict_rules: level >= ORIGINS_LEVEL,
+            fair_waiting: level >= ORIGINS_LEVEL,
+            sessionless_chains: level >= ORIGINS_LEVEL,
+            unique_account_ids: level >= ORIGINS_LEVEL,
+        }
+    }
+}

@@ -39,7 +39,7 @@ use std::sync::Arc;
 use net::tigerbeetle::batches::{self, Batches};
 use raft::caller::{self, Caller, NAMED};
 use raft::ids::Index;
-use raft::levels::{CERTIFIED_ORIGINS_LEVEL, ORIGINS_LEVEL};
+use raft::levels::Features;
 use raft::old_history::{OldHistory, Recall};
 use raft::residency::Residency;
 use raft::sender::Sender;
@@ -255,7 +255,7 @@ impl<M: StateMachine> Sessions<M> {
     }
 
     fn certifies_origins(&self) -> bool {
-        self.level() >= CERTIFIED_ORIGINS_LEVEL
+        Features::of(self.level()).certified_sessions
     }
 
     /// Returns a session's request with the sender's true origin in it, or `None` if the request
@@ -282,7 +282,7 @@ impl<M: StateMachine> Sessions<M> {
         self.inner.is_unfinished().then_some(())?;
         let batches = Batches::parse(payload, once.event_bytes).ok()?;
         // An empty event after each batch keeps a chain that is not closed from reaching into the next.
-        let events = match batches.len() > 1 && self.level() >= ORIGINS_LEVEL {
+        let events = match batches.len() > 1 && Features::of(self.level()).fair_waiting {
             true => Cow::Owned(Vec::from_iter(batches.iter()).join(&vec![0; once.event_bytes][..])),
             false => Cow::Borrowed(batches.elements()),
         };

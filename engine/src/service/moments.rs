@@ -30,7 +30,7 @@ use cold::store::remote::Remote;
 use ledger::instruction::operation::GET_MARKS;
 use ledger::mark::Marks;
 use raft::ids::{NodeId, Time};
-use raft::levels::BACKUP_LEVEL;
+use raft::levels::Features;
 use transaction::Ask;
 use zerocopy::FromBytes;
 
@@ -167,7 +167,7 @@ impl Moments {
             .ok_or(Obstacle::Silent(0))?;
         let leader = leader.ok_or(Obstacle::Silent(0))?;
         match Marks::read_from_bytes(&reply) {
-            Ok(marks) if marks.level >= u64::from(BACKUP_LEVEL) => Ok(leader),
+            Ok(marks) if Features::of(marks.level).backup => Ok(leader),
             _ => Err(Obstacle::Level(0)),
         }
     }

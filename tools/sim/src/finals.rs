@@ -11,11 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ledger::instruction::operation;
 use ledger::ledger::Ledger;
-use ledger::limits::LANES_LEVEL;
 use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transfer::Transfer;
 use net::request::Consistency;
 use raft::ids::Index;
+use raft::levels::Features;
 use raft::state_machine::{Asker, Command, StateMachine};
 use shard::history::ENTRIES;
 use xxhash_rust::xxh3::xxh3_64;
@@ -94,7 +94,10 @@ fn apply(machine: &mut Machine, index: u64, applied: &Applied, reply: &mut Vec<u
         client: applied.client,
         number: 0,
     };
-    if let Some(kept) = machine.kept_mut().filter(|_| applied.level >= LANES_LEVEL) {
+    if let Some(kept) = machine
+        .kept_mut()
+        .filter(|_| Features::of(applied.level).lanes)
+    {
         kept.raise(applied.level);
     }
     machine.apply(asker, command, reply);

@@ -29,7 +29,7 @@ pub(crate) fn check(tree: &Tree, exceptions: &Exceptions) -> Vec<Finding> {
     findings
 }
 
-fn is_product(path: &str) -> bool {
+pub(crate) fn is_product(path: &str) -> bool {
     let has = |name: &str| path.split('/').any(|part| part == name);
     has("src") && !has("official") && !has("tests") && !has("tests.rs")
 }

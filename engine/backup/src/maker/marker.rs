@@ -12,7 +12,7 @@ use std::rc::Rc;
 use futures_lite::future::or;
 use ledger::instruction::operation::{CLOSE_TIME, GET_MARKS, MARK_MOMENT};
 use ledger::mark::{Marked, Marks};
-use raft::levels::BACKUP_LEVEL;
+use raft::levels::Features;
 use transaction::Ask;
 use zerocopy::FromBytes;
 use zerocopy::little_endian::U64;
@@ -256,7 +256,7 @@ impl<'a> Marker<'a> {
     async fn read(&mut self, groups: &[usize]) -> Result<(), Obstacle> {
         let answers: Vec<Marks> = self.ask_each(groups, GET_MARKS, |_| None).await?;
         for (&group, marks) in groups.iter().zip(answers) {
-            if marks.level < u64::from(BACKUP_LEVEL) {
+            if !Features::of(marks.level).backup {
                 return Err(Obstacle::Level(group as u64));
             }
             let known = &mut self.groups[group];

@@ -50,7 +50,7 @@ impl Books {
         let (id, account_id, value) = (event.id.get(), event.account_id.get(), event.value.get());
         let is_of_owner = event.is_of_owner();
         // The accounts without an owner have the owner 0.
-        let has_owner = || self.has_strict_rules() && account_id != 0 && event.ledger == 0;
+        let has_owner = || self.features.strict_rules && account_id != 0 && event.ledger == 0;
         let is_valid = ![0, u128::MAX].contains(&id) && (!is_of_owner || has_owner());
         let parsed = event.parse().filter(|_| is_valid);
         let (subject, name) = parsed.ok_or(S::Malformed)?;

@@ -55,7 +55,7 @@ impl Creation for AccountCreation<'_> {
         let (id, ledger) = (event.id.get(), event.ledger.get());
         if !self.books.rules.allows(Right::Open, ledger) {
             self.is_import_stopped =
-                event.flags().has(AccountFlags::IMPORTED) && self.books.has_strict_rules();
+                event.flags().has(AccountFlags::IMPORTED) && self.books.features.strict_rules;
             // TigerBeetle has no other status that blames an account's ledger.
             let (facts, status) = (
                 account_facts(id, id, ledger, 0),

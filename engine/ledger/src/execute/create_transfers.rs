@@ -299,7 +299,7 @@ impl TransferCreation<'_> {
             .find_hashed(id, ahead.id_hash, ahead.sifted)
         {
             None if self.books.transactions.has_promised(id) => {
-                return Err(match self.books.has_safe_retries {
+                return Err(match self.books.features.safe_retries {
                     true => TRY_AGAIN,
                     false => S::ExistsWithDifferentFlags,
                 });
@@ -345,7 +345,7 @@ impl TransferCreation<'_> {
     #[inline(always)]
     fn may_close(&self, event: &Transfer) -> Result<(), CreateTransferStatus> {
         let must_wait = event.flags().has(TransferFlags::CLOSING)
-            && self.books.has_safe_retries
+            && self.books.features.safe_retries
             && self.books.transactions.is_closing_reserved(event);
         if must_wait { Err(TRY_AGAIN) } else { Ok(()) }
     }
@@ -462,7 +462,7 @@ impl TransferCreation<'_> {
         let is_plain = !event.flags().has(TransferFlags(!TransferFlags::LINKED.0))
             && event.pending_id.get() == 0
             && event.timeout.get() == 0;
-        if is_plain && self.books.has_safe_retries && self.books.is_of_transaction(existing) {
+        if is_plain && self.books.features.safe_retries && self.books.is_of_transaction(existing) {
             return new_transfer::compare(event, existing);
         }
         let event = &imported::transfer_as_stored(self.books, event, existing);

@@ -54,12 +54,6 @@ pub(crate) fn account_facts(id: u128, account: u128, ledger: u32, amount: u128) 
 }
 
 impl Books {
-    /// Returns whether the group is at level 6, which closes the ways around a rule that earlier levels leave.
-    #[inline]
-    pub(crate) const fn has_strict_rules(&self) -> bool {
-        self.has_waiters()
-    }
-
     #[inline(always)]
     pub(crate) fn party(&self, account: &AccountState) -> Party {
         let marks = self.credit_limits.of(account).map_or(0, |row| row.marks);
@@ -103,7 +97,7 @@ impl Books {
     /// go on after the rules have been changed.
     pub(crate) fn keeps_id(&self, event: &Transfer, is_by_rules: bool) -> bool {
         let acting = self.rules.acting.as_ref();
-        let Some(acting) = acting.filter(|_| self.has_strict_rules()) else {
+        let Some(acting) = acting.filter(|_| self.features.strict_rules) else {
             return false;
         };
         let ledger = match event.ledger.get() {
@@ -126,7 +120,7 @@ impl Books {
             _ => false,
         };
         let key = refusal_key(refusal.subject, refusal.facts.id);
-        !(is_without_row && self.has_strict_rules())
+        !(is_without_row && self.features.strict_rules)
             && self.transfers.find(key).is_none()
             && !self.transactions.has_promised(key)
     }
@@ -135,7 +129,7 @@ impl Books {
     #[inline(never)]
     pub(crate) fn note_release(&mut self, id: u128, held: &Reservation) {
         let edition = self.rules.in_force.as_ref();
-        let Some(edition) = edition.filter(|_| self.has_strict_rules()) else {
+        let Some(edition) = edition.filter(|_| self.features.strict_rules) else {
             return;
         };
         let facts = self.facts(&held.transfer, held.debit, held.credit);
@@ -199,7 +193,7 @@ impl Books {
             .rules
             .in_force
             .as_ref()
-            .filter(|_| self.has_strict_rules())
+            .filter(|_| self.features.strict_rules)
         {
             edition.judge.erase_forbidden(&mut refusal);
         }

@@ -169,7 +169,7 @@ impl<'a> Escrow<'a> {
     /// Acts as [`Self::holds`] for the next event of a batch, which may have chains.
     fn holds_in_batch(&mut self, event: &Transfer) -> bool {
         let is_linked = event.flags().has(TransferFlags::LINKED);
-        if is_linked && !self.is_chain && self.books.has_waiters() {
+        if is_linked && !self.is_chain && self.books.features.fair_waiting {
             self.is_chain = true;
             self.before_chain = Some(IdMap::with_hasher(self.books.hasher));
         }
@@ -393,16 +393,11 @@ impl Books {
             .transactions
             .intents
             .claim(id)
-            .filter(|_| self.has_waiters());
+            .filter(|_| self.features.fair_waiting);
         claim.zip(self.account(id)).is_some_and(|(claim, account)| {
             let spare = Bounds::with_limit(account, claim, event.amount.get(), false).low;
             claim.exclusive > 0 || claim.taken > 0 && spare < 0
         })
-    }
-
-    /// Returns whether the group is at level 6, from which waiting events get their turn in order.
-    pub(crate) const fn has_waiters(&self) -> bool {
-        self.transfers.rows().old().has_origins
     }
 
     /// Returns the accounts on which an intent for this transfer would have a claim.

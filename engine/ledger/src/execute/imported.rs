@@ -40,7 +40,7 @@ pub(crate) fn transfer_as_stored(books: &Books, event: &Transfer, existing: &Tra
     };
     let is_from_import =
         || stored.has(TransferFlags::IMPORTED) || existing.timeout.get() > 0 && has_witness();
-    if !books.has_safe_retries || sent.has(TransferFlags::IMPORTED) || !is_from_import() {
+    if !books.features.safe_retries || sent.has(TransferFlags::IMPORTED) || !is_from_import() {
         return *event;
     }
     if is_planted(Mutant::ImportedFlagCompared) {
@@ -71,7 +71,7 @@ pub(crate) fn account_flags_as_stored(
     stored: AccountFlags,
 ) -> AccountFlags {
     let is_from_import = stored.has(AccountFlags::IMPORTED) && !sent.has(AccountFlags::IMPORTED);
-    if !books.has_safe_retries || !is_from_import {
+    if !books.features.safe_retries || !is_from_import {
         return sent;
     }
     let removed = AccountFlags::LINKED.without(stored);
@@ -82,5 +82,5 @@ pub(crate) fn account_flags_as_stored(
 /// transaction allows.
 pub(crate) fn is_plain_import(books: &Books, existing: &Transfer) -> bool {
     let flags = TransferFlags(existing.flags().0 & !TransferFlags::LINKED.0);
-    books.has_safe_retries && flags == TransferFlags::IMPORTED
+    books.features.safe_retries && flags == TransferFlags::IMPORTED
 }

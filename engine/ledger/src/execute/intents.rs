@@ -75,7 +75,7 @@ impl Transacting<'_> {
         if !(has_room || is_alone && self.books.has_rows_for(&context, OBJECTION_ROWS)) {
             return self.without_room(number, &context, own);
         }
-        let is_strict = self.books.has_strict_rules();
+        let is_strict = self.books.features.strict_rules;
         (self.books.rules).begin_ruling(&context, !outgoing.is_empty(), is_strict);
         let (mut events, objection) = self.rehearse(number, &context, own);
         let objection = objection.or((!has_room).then(|| (0, self.full(&context, own))));
@@ -451,7 +451,7 @@ impl Books {
     /// Returns whether these are all accounts of a chain whose first one exists or is malformed. Applications
     /// often create an account again to be sure of it, and that must not add a row each time.
     pub(crate) fn never_creates(&self, context: &Context, own: &[Transfer]) -> bool {
-        let is_candidate = context.has(Context::ACCOUNTS) && self.has_waiters();
+        let is_candidate = context.has(Context::ACCOUNTS) && self.features.unique_account_ids;
         let is_hopeless = |first: Account| {
             let exists = self.accounts.find(first.id.get()).is_some();
             (exists || first.flaw().is_some()) && !self.holds_account(&first)
@@ -466,7 +466,7 @@ impl Books {
     pub(super) fn has_rows_for(&self, context: &Context, rows: usize) -> bool {
         self.transfers.has_room(rows)
             || context.has(Context::ACCOUNTS)
-                && self.has_waiters()
+                && self.features.unique_account_ids
                 && self.transfers.rows_max() < self.transfers.highest_limit()
     }
 

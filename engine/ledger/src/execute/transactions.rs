@@ -111,7 +111,8 @@ impl Transacting<'_> {
     /// Answers a request to reserve under a number that has a record already.
     fn reserve_again(&self, head: &Reserve, own: &[Transfer], record: &Record) -> Answer {
         let (number, fingerprint) = (head.number.get(), head.context().fingerprint.get());
-        let is_checked = self.books.has_safe_retries && !is_planted(Mutant::RecordAnswersForAll);
+        let is_checked =
+            self.books.features.safe_retries && !is_planted(Mutant::RecordAnswersForAll);
         if !is_checked || self.books.is_record_for(number, record, own, fingerprint) {
             return self.books.state_of(number, record, self.at.first);
         }
@@ -137,7 +138,7 @@ impl Transacting<'_> {
                 || rows.into_iter().any(|id| open.intents.holds(id))
         };
         if open.intents.holds(number) || own.iter().enumerate().any(is_held) {
-            return Some(busy.because(0, if books.has_safe_retries { HELD } else { 0 }));
+            return Some(busy.because(0, if books.features.safe_retries { HELD } else { 0 }));
         }
         let most = books.reservations_max();
         let fits = open.reservations() + own.len() <= most && books.pendings.has_room(own.len());
@@ -147,7 +148,7 @@ impl Transacting<'_> {
         // A retry of a chain that was already posted needs no capacity, so it must not fail because
         // a table is full.
         let existing = books.transfers.find_transfer(own[0].id.get());
-        Some(match existing.filter(|_| books.has_safe_retries) {
+        Some(match existing.filter(|_| books.features.safe_retries) {
             Some(row) => {
                 let status = books.compare_with_chain_event(&own[0], row);
                 Answer::new(State::Refused, self.at.first).because(0, status.number())
@@ -234,7 +235,7 @@ impl Transacting<'_> {
             return self.resolve_intent(asked, intent.head);
         }
         let action = match asked.posts.get() {
-            DELEGATE | WITHDRAW if !self.books.has_safe_retries => TELL,
+            DELEGATE | WITHDRAW if !self.books.features.intents => TELL,
             action => action,
         };
         let Some(record) = self.books.record_of(number) else {
@@ -278,7 +279,7 @@ impl Transacting<'_> {
         if let Some((event, status)) = broken {
             return Answer::new(State::Void, first).because(event, status);
         }
-        if self.books.has_safe_retries {
+        if self.books.features.safe_retries {
             (self.books.partners).posted(record.first_group, number, first);
         }
         posted(first, (events.len() > 1).then_some(next))
@@ -294,7 +295,7 @@ impl Transacting<'_> {
         let (event, status) = (asked.event.get(), asked.status.get().max(1));
         let record = Record {
             refusal: Some((event, status)),
-            ending: self.books.has_safe_retries.then_some(Ending {
+            ending: self.books.features.intents.then_some(Ending {
                 timestamp: self.at.first,
                 ..Ending::default()
             }),
@@ -461,7 +462,7 @@ impl Books {
 
 /// Returns whether a request to reserve gets an intent. Coordinators below level 5 send no context.
 fn makes_intent(books: &Books, head: &Reserve) -> bool {
-    books.has_safe_retries && head.context().fingerprint != 0
+    books.features.intents && head.context().fingerprint != 0
 }
 
 /// Returns the answer at the time `now` for a transaction whose reservations are open.

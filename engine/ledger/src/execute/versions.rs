@@ -28,7 +28,7 @@ impl Books {
         encoded: &&[u8],
         at: u64,
     ) -> CreateResult {
-        let approval = match self.has_strict_rules() {
+        let approval = match self.features.strict_rules {
             true => Version::follows_with_proofs,
             false => Version::follows,
         };
@@ -61,7 +61,8 @@ impl Books {
         approval: Approval,
         at: u64,
     ) -> PutRulesStatus {
-        let is_readable = |one: &Version| self.has_strict_rules() || !one.policy().needs_level_6();
+        let is_readable =
+            |one: &Version| self.features.strict_rules || !one.policy().needs_level_6();
         let Some(version) = Version::decode(encoded).filter(is_readable) else {
             return PutRulesStatus::Malformed;
         };
@@ -128,7 +129,7 @@ impl Books {
     pub(crate) fn restored_from(&self, cluster: u64) -> Option<u64> {
         let (old, newest) = (self.transfers.rows().old(), self.rules.newest()?);
         let from = (old.origin).map_or(newest.policy().cluster, |origin| origin.cluster.get());
-        (old.has_origins && from != cluster).then_some(from)
+        (self.features.origins && from != cluster).then_some(from)
     }
 
     /// Appends a record to the audit trail.

@@ -60,7 +60,7 @@ impl Books {
         let is_passive = context.gate != 0 && is_plain && stands_behind;
         let place = line
             .zip(context.waits_since(now))
-            .filter(|_| self.has_waiters());
+            .filter(|_| self.features.fair_waiting);
         let waiters = &mut self.transactions.waiters;
         let position = place.map_or(0, |(account, since)| {
             let chain = (chain_id(context.fingerprint.get()), since);
@@ -83,7 +83,7 @@ impl Books {
 
     /// Gives the event of a held write with this id a place in the line of an account.
     pub(crate) fn hold_write(&mut self, (id, account): (u128, u128), now: u64) {
-        if self.has_waiters() {
+        if self.features.fair_waiting {
             self.transactions
                 .waiters
                 .add(account, (id, now), false, now);

@@ -4,13 +4,12 @@
 //! before it knew of the rules, and tells the client to send it again.
 
 use raft::caller::{Caller, NAMED};
-use raft::state_machine::{Refusal, StateMachine};
+use raft::state_machine::Refusal;
 use rules::version::Version;
 
 use crate::instruction::{Read, Request, Write, operation};
 use crate::ledger::Ledger;
 use crate::operations::Operation;
-use crate::records::limits::RULES_LEVEL;
 use crate::tables::regime::Permit;
 
 /// The operations that neither show nor change any ledger's rows on behalf of a client.
@@ -75,7 +74,7 @@ impl Ledger {
     pub(super) fn must_name(&self, operation: u8) -> bool {
         match operation {
             NAMED => true,
-            operation::PUT_RULES | operation::ADOPT_RULES => self.level() >= RULES_LEVEL,
+            operation::PUT_RULES | operation::ADOPT_RULES => self.books.features.rules,
             _ if !self.books.rules.exists() => false,
             _ => Operation::find(operation).is_some() && !IMPERSONAL.contains(&operation),
         }

@@ -49,7 +49,7 @@ impl Ledger {
         self.marks.snapshot_at.set(index.0);
         let old = self.books.transfers.rows_mut().old_mut();
         let end = old.chapters();
-        for record in records.iter().filter(|_| old.has_origins) {
+        for record in records.iter().filter(|_| self.books.features.origins) {
             Arc::make_mut(&mut old.losses).add(*record, end);
         }
     }

@@ -8,7 +8,7 @@ use zerocopy::IntoBytes;
 
 use crate::instruction::{Request, Write};
 use crate::ledger::{Ledger, after};
-use crate::records::limits::{BACKUP_LEVEL, COMMAND_TIME_MAX};
+use crate::records::limits::COMMAND_TIME_MAX;
 use crate::records::mark::{Marked, Marks};
 
 impl Ledger {
@@ -32,7 +32,7 @@ impl Ledger {
             Write::RaiseLimits(_) | Write::MarkPartnerPayments(_) | Write::AcceptLoss(_) => {
                 return 0;
             }
-            Write::MarkMoment(_) if self.level() < BACKUP_LEVEL => return 0,
+            Write::MarkMoment(_) if !self.books.features.backup => return 0,
             Write::Pulse(()) => false,
             Write::CreateAccounts(events) => !events.is_empty(),
             Write::CreateTransfers(events) => !events.is_empty(),

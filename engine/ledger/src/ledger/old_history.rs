@@ -1,9 +1,8 @@
 //! The ledger's part in keeping old history out of memory: it applies the entries that move the
 //! horizon and that recall rows, and connects its keeper and its readers to their owner.
 
-use raft::levels::HORIZON_LEVEL;
 use raft::old_history::{Conditions, FileAnswer, FileOrder, OldHistory, Recall, Report, Wait};
-use raft::state_machine::{Command, QueryProgress, StateMachine};
+use raft::state_machine::{Command, QueryProgress};
 use rules::trail::{Event, Restore};
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, IntoBytes};
@@ -53,7 +52,7 @@ impl Ledger {
     }
 
     pub(super) fn has_volumes(&self) -> bool {
-        self.limits.chapter_rows > 0 && self.level() >= HORIZON_LEVEL
+        self.limits.chapter_rows > 0 && self.books.features.horizon
     }
 
     /// Returns the highest horizon that the log is known to have.
@@ -69,8 +68,8 @@ impl Ledger {
             (self.books).record(&mut self.digest, at, || Event::Restore(Box::new(restore)));
             self.books.index();
         }
-        let old = self.books.transfers.rows_mut().old_mut();
-        if old.lacks_origin_in(cluster.get()) {
+        if self.books.lacks_origin_in(cluster.get()) {
+            let old = self.books.transfers.rows_mut().old_mut();
             let time = time.max(1).into();
             old.origin = Some(Origin { cluster, time });
         }
@@ -180,7 +179,7 @@ impl OldHistory for Ledger {
 
     fn due_horizon(&self) -> Option<(u8, Vec<u8>)> {
         let (table, size) = (self.books.transfers.rows(), self.volume_rows());
-        if let Some(cluster) = self.origin_in.filter(|it| table.old().lacks_origin_in(*it)) {
+        if let Some(cluster) = self.origin_in.filter(|it| self.books.lacks_origin_in(*it)) {
             return Some((SET_ORIGIN, cluster.to_le_bytes().to_vec()));
         }
         let (mut horizon, attached) = (table.old().horizon, table.attached() / size);

@@ -21,8 +21,8 @@ use crate::chapter::event_row::EventRow;
 use crate::persist::saved_rules::{SAVED_RULES_BYTES_MAX, SavedRules};
 use crate::persist::snapshot::HorizonFrame;
 use crate::persist::snapshot::{
-    Clock, End, FRAME_BYTES_MAX, FrameHead, Head, LANES_VERSION, LONG_BOOKS_VERSION, LongBooks,
-    MAGIC, ORIGINS_VERSION, SAFE_RETRIES_VERSION, SNAPSHOT_VERSION, SPARSE_VERSION, Section,
+    Clock, End, FRAME_BYTES_MAX, FrameHead, Head, LONG_BOOKS_VERSION, LongBooks, MAGIC,
+    ORIGINS_VERSION, SNAPSHOT_VERSION, Section,
 };
 use crate::records::account::Account;
 use crate::records::limits::EVENT_ROWS_MAX;
@@ -30,7 +30,7 @@ use crate::records::lost_rows::LostRows;
 use crate::records::transfer::Transfer;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
-use crate::tables::horizon::{OldRows, Origin, Recalled};
+use crate::tables::horizon::{Origin, Recalled};
 use crate::tables::intents::IntentHead;
 use crate::tables::partners::PartnerPayment;
 use crate::tables::regime::Ruling;
@@ -183,8 +183,7 @@ impl Restore {
             Section::Horizon => return self.take_horizon(books, elements).ok_or(malformed),
             Section::PackedAccounts => return unpack_accounts(books, elements, malformed),
             Section::Recalled | Section::Origin | Section::LostRows => {
-                let old = books.transfers.rows_mut().old_mut();
-                return restore_old_rows(old, section, elements).ok_or(malformed);
+                return restore_old_rows(books, section, elements).ok_or(malformed);
             }
             Section::Waiters => return restore_waiters(books, elements).ok_or(malformed),
             Section::End => return self.take_end(elements).ok_or(malformed),
@@ -267,9 +266,9 @@ impl Restore {
         }
         let packed_from = (head.packed_from.get() as usize).checked_sub(1);
         books.transfers.pack_from(packed_from);
-        books.transfers.rows_mut().old_mut().has_origins = head.version.get() >= ORIGINS_VERSION;
+        books.features = head.features();
         self.head = Some(head);
-        if head.version.get() >= SAFE_RETRIES_VERSION {
+        if books.features.horizon {
             books.transfers.raise_ceiling();
         }
         Ok(())
@@ -280,7 +279,7 @@ impl Restore {
         let (frame, head) = (HorizonFrame::read_from_bytes(elements).ok()?, self.head?);
         let (chapters, old) = books.transfers.rows_mut().chapters_and_old();
         let (rows, row_bits) = (frame.horizon.rows.get(), chapters.row_bits()?);
-        let is_sound = head.version.get() >= SAFE_RETRIES_VERSION
+        let is_sound = books.features.horizon
             && (1..head.rows.get()).contains(&rows)
             && frame.first_row.get() <= rows
             && (rows | frame.first_row.get()).is_multiple_of(1 << CHILD_BITS << row_bits)
@@ -377,13 +376,11 @@ impl Restore {
             return Err(malformed);
         }
         restore_intents(books, &self.intents).ok_or(malformed)?;
-        if head.version.get() >= SPARSE_VERSION {
+        if books.features.sparse_indexes {
             books.transfers.thin_out_from(end.sparse_from.get());
         }
-        books.has_safe_retries = head.version.get() >= SAFE_RETRIES_VERSION;
         let clock = Clock {
             timestamp: head.timestamp.get(),
-            keeps_lane: head.version.get() >= LANES_VERSION,
             digest: Digest::of(head.digest.get()),
         };
         Ok((clock, end.digest.get()))
@@ -393,18 +390,19 @@ impl Restore {
 fn restore_waiters(books: &mut Books, elements: &[u8]) -> Option<()> {
     let waiters = <[Waiter]>::ref_from_bytes(elements)
         .ok()
-        .filter(|_| books.has_waiters())?;
+        .filter(|_| books.features.fair_waiting)?;
     books.transactions.waiters.restore(waiters)
 }
 
 /// Restores a frame of one of the sections about old rows. Returns `None` if it is malformed.
-fn restore_old_rows(old: &mut OldRows, section: Section, elements: &[u8]) -> Option<()> {
+fn restore_old_rows(books: &mut Books, section: Section, elements: &[u8]) -> Option<()> {
+    let old = books.transfers.rows_mut().old_mut();
     match section {
         Section::Recalled => {
             let rows = <[Recalled]>::ref_from_bytes(elements).ok()?;
             rows.iter().for_each(|row| old.recall(row));
         }
-        _ if !old.has_origins => return None,
+        _ if !books.features.origins => return None,
         Section::Origin => old.origin = Some(Origin::read_from_bytes(elements).ok()?),
         _ => {
             let end = old.chapters();

@@ -34,6 +34,10 @@
 
 use std::vec::IntoIter;
 
+use raft::levels::{
+    Features, LANES_LEVEL, LEVEL_MAX, LONG_BOOKS_LEVEL, ORIGINS_LEVEL, PACKING_LEVEL,
+    SAFE_RETRIES_LEVEL, SPARSE_LEVEL,
+};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -83,13 +87,11 @@ pub(crate) const ORIGINS_VERSION: u32 = 7;
 /// The maximum size of a frame's elements, in bytes.
 pub(crate) const FRAME_BYTES_MAX: usize = 16 << 10;
 
-/// The replicated state outside the books: the last timestamp, the use of the lane, and the running
-/// digest.
+/// The replicated state outside the books: the last timestamp and the running digest.
 #[derive(Clone, Copy)]
 pub(crate) struct Clock {
     /// The last timestamp that was assigned.
     pub(crate) timestamp: u64,
-    pub(crate) keeps_lane: bool,
     pub(crate) digest: Digest,
 }
 
@@ -339,7 +341,7 @@ impl Snapshot {
         let sparse_from = books.transfers.rows().sparse_from();
         let head = Head {
             magic: MAGIC,
-            version: version(books, clock).into(),
+            version: version(books).into(),
             row_bits: row_bits.unwrap_or(u32::MAX).into(),
             timestamp: clock.timestamp.into(),
             last_timestamp: books.transfers.last_timestamp().into(),
@@ -495,23 +497,39 @@ impl Snapshot {
     }
 }
 
+/// The version of each level above 1. A new level needs a new version, because a snapshot has no other
+/// record of its level.
+const VERSIONS: [(u32, u8); LEVEL_MAX as usize - 1] = [
+    (ORIGINS_VERSION, ORIGINS_LEVEL),
+    (SAFE_RETRIES_VERSION, SAFE_RETRIES_LEVEL),
+    (SPARSE_VERSION, SPARSE_LEVEL),
+    (LANES_VERSION, LANES_LEVEL),
+    (LONG_BOOKS_VERSION, LONG_BOOKS_LEVEL),
+];
+
 /// Returns the lowest version that can hold this state.
-fn version(books: &Books, clock: &Clock) -> u32 {
-    let rows = books.transfers.rows();
-    if rows.old().has_origins {
-        ORIGINS_VERSION
-    } else if books.has_safe_retries {
-        SAFE_RETRIES_VERSION
-    } else if rows.sparse_from().is_some() {
-        SPARSE_VERSION
-    } else if clock.keeps_lane {
-        LANES_VERSION
-    } else if rows.chapter_set().shape().whole.is_some() {
-        LONG_BOOKS_VERSION
-    } else if books.credit_limits.len() > 0 {
-        LIMITS_VERSION
-    } else {
-        SNAPSHOT_VERSION
+fn version(books: &Books) -> u32 {
+    match VERSIONS
+        .iter()
+        .find(|(_, level)| *level == books.features.level)
+    {
+        Some((version, _)) => *version,
+        None if books.credit_limits.len() > 0 => LIMITS_VERSION,
+        None => SNAPSHOT_VERSION,
+    }
+}
+
+impl Head {
+    /// Returns the features of the level at which the snapshot was taken.
+    pub(crate) fn features(&self) -> Features {
+        match VERSIONS
+            .iter()
+            .find(|(version, _)| self.version == *version)
+        {
+            Some((_, level)) => Features::of(*level),
+            None if self.packed_from != 0 => Features::of(PACKING_LEVEL),
+            None => Features::default(),
+        }
     }
 }
 

@@ -9,7 +9,6 @@ pub use raft::levels::{
     BACKUP_LEVEL, HORIZON_LEVEL, LANES_LEVEL, LONG_BOOKS_LEVEL, PACKING_LEVEL, RULES_LEVEL,
     SAFE_RETRIES_LEVEL, SPARSE_LEVEL,
 };
-pub(crate) use raft::levels::{CREDIT_LIMITS_LEVEL, TRANSACTIONS_LEVEL};
 use thiserror::Error;
 
 /// The maximum number of events or ids in one request. This many 128-byte events fit into a message

@@ -6,6 +6,7 @@
 
 use core::ops::{ControlFlow, Range};
 
+use raft::levels::Features;
 use raft::state_machine::RestoreError;
 
 use crate::chapter::Chapter;
@@ -44,8 +45,8 @@ pub(crate) struct Books {
     pub(crate) rules: Regime,
     /// An index of the in-memory transfers by account and user data. It is not replicated state.
     pub(crate) blocks: FindBlocks,
-    /// True once the group has reached [`crate::limits::SAFE_RETRIES_LEVEL`].
-    pub(crate) has_safe_retries: bool,
+    /// The features of the group's level.
+    pub(crate) features: Features,
 }
 
 impl Books {
@@ -60,8 +61,14 @@ impl Books {
             partners: Partners::default(),
             rules: Regime::new(hasher),
             blocks: FindBlocks::default(),
-            has_safe_retries: false,
+            features: Features::default(),
         }
+    }
+
+    /// Returns whether the history should have an origin in this cluster, and has none.
+    pub(crate) fn lacks_origin_in(&self, cluster: u64) -> bool {
+        let origin = self.transfers.rows().old().origin;
+        self.features.origins && origin.is_none_or(|origin| origin.cluster != cluster)
     }
 
     /// Asks the operating system to page in the accounts of all events at once, so that the reads

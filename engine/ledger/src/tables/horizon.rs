@@ -77,8 +77,6 @@ pub(crate) struct OldRows {
     /// The number of rows when a reservation of a cross-group transaction was last made or ended.
     /// It counts from the first horizon on.
     pub(crate) promised_at: u64,
-    /// True from [`raft::levels::ORIGINS_LEVEL`] on, which the next two fields need.
-    pub(crate) has_origins: bool,
     pub(crate) origin: Option<Origin>,
     /// The rows whose loss an operator has accepted.
     pub(crate) losses: Arc<Losses>,
@@ -96,7 +94,6 @@ impl OldRows {
         Self {
             horizon: Horizon::default(),
             promised_at: 0,
-            has_origins: false,
             origin: None,
             losses: Arc::default(),
             recalled: BTreeMap::new(),
@@ -128,10 +125,6 @@ impl OldRows {
     pub(crate) fn is_after_all_losses(&self, row: usize) -> bool {
         let end = self.losses.all().map(|lost| lost.end.get()).max();
         end.is_some_and(|end| end <= self.reader.chapter_of(row))
-    }
-
-    pub(crate) fn lacks_origin_in(&self, cluster: u64) -> bool {
-        self.has_origins && self.origin.is_none_or(|origin| origin.cluster != cluster)
     }
 
     /// Returns the reader, unless an entry is being applied.

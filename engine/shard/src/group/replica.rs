@@ -303,7 +303,7 @@ impl<M> Replica<M> {
     /// Records that the group's format level is at least `level`.
     pub fn reach(&mut self, level: u8) {
         self.writes = self.writes.max(level);
-        self.packs |= level > 0;
+        self.packs |= raft::levels::Features::of(level).packed_rows;
     }
 
     /// Returns the newest configuration that is known to be committed.

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raft::effects::Role;
 use raft::ids::{Index, Term, Time};
-use raft::levels::MANIFEST_PAGES_LEVEL;
+use raft::levels::Features;
 use raft::state_machine::StateMachine;
 use rustc_hash::FxHashMap;
 use wal::Device;
@@ -480,7 +480,7 @@ impl Histories {
             .store_client
             .as_mut()
             .expect("who offers has one");
-        if replica.level >= MANIFEST_PAGES_LEVEL {
+        if Features::of(replica.level).manifest_pages {
             store_client.allow_pages(upload.group);
         }
         if store_client.offer(upload).is_ok() {

@@ -22,7 +22,7 @@ use net::transport::{Outgoing, Transport};
 use raft::config::Damage;
 use raft::effects::Role;
 use raft::ids::{EntryId, Index, NodeId, Term, Time};
-use raft::levels::COMPARISONS_LEVEL;
+use raft::levels::Features;
 use raft::message::{Body, Message};
 use raft::state_machine::StateMachine;
 use wal::Device;
@@ -45,8 +45,8 @@ const SET_ASIDE_PAUSE_NS: u64 = 10_000_000_000;
 pub type SetAside = Box<dyn FnMut() -> Result<(), String> + Send>;
 
 /// Returns whether the peer's version can compare logs.
-pub(super) const fn can_compare(peer: &Peer) -> bool {
-    peer.level >= COMPARISONS_LEVEL
+pub(super) fn can_compare(peer: &Peer) -> bool {
+    Features::of(peer.level).log_comparison
 }
 
 /// The state of one replica's comparison of its log with those of its peers.

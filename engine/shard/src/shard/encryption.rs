@@ -10,7 +10,7 @@ use bytes::Bytes;
 use net::fetch::FetchHead;
 use net::transport::{Outgoing, Transport};
 use raft::ids::{Index, NodeId, Time};
-use raft::levels::COMPARISONS_LEVEL;
+use raft::levels::Features;
 use raft::state_machine::StateMachine;
 use wal::Device;
 
@@ -56,7 +56,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let mut frame = inquiry::ask(ENCRYPTION, self.cluster.peer_fetch.next_id(), flags);
         let sample = &self.cluster.encryption.sample;
         // Older versions expect no bulk in a request.
-        if peer.level >= COMPARISONS_LEVEL && !sample.is_empty() {
+        if Features::of(peer.level).log_comparison && !sample.is_empty() {
             frame = Outgoing {
                 bulk_crc: crc32fast::hash(sample),
                 bulk: vec![Bytes::copy_from_slice(sample)],

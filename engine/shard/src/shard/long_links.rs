@@ -4,7 +4,7 @@
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::transport::{ConnectionId, Transport};
 use raft::ids::{NodeId, Time};
-use raft::levels::RELAY_LEVEL;
+use raft::levels::Features;
 use raft::state_machine::StateMachine;
 use wal::Device;
 
@@ -24,7 +24,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             }
         }
         let able = self.cluster.peers.iter().filter(|peer| {
-            peer.level >= RELAY_LEVEL && peer.is_reachable() && !peer.is_unsteady(now)
+            Features::of(peer.level).relay && peer.is_reachable() && !peer.is_unsteady(now)
         });
         self.cluster
             .balance

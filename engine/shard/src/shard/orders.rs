@@ -143,7 +143,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// # Errors
     /// If the target is invalid, so that repeating the call would not help.
     pub fn order(&mut self, group: GroupId, target: &Target, now: Time) -> Result<(), OrderError> {
-        if !(LEVEL_OF_MEMBERS..=LEVEL).contains(&target.level) {
+        if !raft::levels::Features::of(target.level).membership_changes || target.level > LEVEL {
             return Err(OrderError::Level(target.level));
         }
         let Some(replica) = self

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use net::transport::{ConnectionId, Outgoing, Transport};
 use raft::effects::Role;
 use raft::ids::{NodeId, Time};
-use raft::levels::RULES_LEVEL;
+use raft::levels::Features;
 use raft::message::{Body, Message};
 use raft::state_machine::StateMachine;
 use raft::target::Target;
@@ -139,7 +139,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let known = &mut self.cluster.placements;
         // Older versions expect no bulk in a request.
         let peers = self.cluster.peers.iter();
-        for peer in peers.filter(|peer| peer.level >= RULES_LEVEL) {
+        for peer in peers.filter(|peer| Features::of(peer.level).rules) {
             if let Some(connection) = peer.connection
                 && !known.informed.contains(&peer.node)
             {

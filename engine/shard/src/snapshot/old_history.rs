@@ -11,7 +11,7 @@ use bytes::Bytes;
 use net::fetch::{PartHead, PartStatus};
 use raft::effects::Role;
 use raft::ids::Time;
-use raft::levels::ORIGINS_LEVEL;
+use raft::levels::Features;
 use raft::old_history::{Conditions, FileAnswer, FileError, FileOrder, PEER_READ_BYTES, Source};
 use raft::state_machine::StateMachine;
 use wal::archive::{ArchiveError, FileKind, Name};
@@ -74,7 +74,7 @@ pub(crate) fn lacks_rows<M: StateMachine>(replica: &Replica<M>) -> bool {
 
 /// Returns the cluster's number if this replica's history must have an origin.
 fn origin_in<M>(offloading: &Offloading, replica: &Replica<M>) -> Option<u64> {
-    (offloading.cluster).filter(|_| replica.group.0 == 0 && replica.level >= ORIGINS_LEVEL)
+    (offloading.cluster).filter(|_| replica.group.0 == 0 && Features::of(replica.level).origins)
 }
 
 /// Returns the number of the first chapter that one of the replica's snapshots needs.

@@ -309,7 +309,7 @@ fn made_entry<M>(replica: &Replica<M>, index: Index, made: &Made) -> Entry {
     let level = target.map_or(0, |target| target.level).max(replica.writes);
     // Level 1 is not written here, because versions of that level read the level only from
     // commands.
-    let level = if level > 1 { level } else { 0 };
+    let level = level * u8::from(raft::levels::Features::of(level).membership_changes);
     Entry {
         index,
         term: replica.raft.term(),

@@ -21,7 +21,7 @@ use cold::store::ObjectStore;
 use ledger::instruction::operation::{CLOSE_TIME, GET_MARKS, MARK_MOMENT};
 use ledger::mark::{Marked, Marks};
 use net::tls::fault::Date;
-use raft::levels::BACKUP_LEVEL;
+use raft::levels::Features;
 use transaction::Ask;
 use zerocopy::FromBytes;
 
@@ -98,7 +98,7 @@ impl Need {
     fn of(marks: Marks, closed: Option<u64>) -> Option<Self> {
         let (changed_at, marked_at) = (marks.changed_at.get(), marks.marked_at.get());
         let time = match closed {
-            _ if marks.level < u64::from(BACKUP_LEVEL) => 0,
+            _ if !Features::of(marks.level).backup => 0,
             _ if changed_at < marked_at => marks.marked_time.get(),
             closed => closed?,
         };

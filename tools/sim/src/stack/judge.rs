@@ -29,11 +29,11 @@ use ledger::account::AccountFlags;
 use ledger::change::Change;
 use ledger::instruction::operation;
 use ledger::ledger::Ledger;
-use ledger::limits::SAFE_RETRIES_LEVEL;
 use ledger::partners::PartnerPayment;
 use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transaction::OpenTransaction;
 use ledger::transfer::{Transfer, TransferFlags};
+use raft::levels::Features;
 use raft::state_machine::StateMachine;
 use transaction::address;
 use zerocopy::FromBytes;
@@ -544,7 +544,7 @@ impl World {
     fn judge_timestamps(&self) -> Result<(), Broken> {
         let since = self.chronicle.read(|groups| {
             let all = groups.values().flat_map(BTreeMap::values);
-            let earlier = all.filter(|applied| applied.level < ledger::limits::LANES_LEVEL);
+            let earlier = all.filter(|applied| !Features::of(applied.level).lanes);
             earlier.map(|applied| applied.time + AHEAD_NS).max()
         });
         let mut seen = BTreeSet::new();
@@ -597,7 +597,8 @@ impl World {
         let has_imports = self.plan.seed % 16 == 5 || worlds::has_imports(&self.plan.asked.planted);
         let level = self.newest(scope, Ledger::level).filter(|_| has_imports)?;
         let is_plain = event.flags() == TransferFlags::NONE;
-        let changes = (is_plain && level >= SAFE_RETRIES_LEVEL).then(|| self.changes(scope))?;
+        let changes =
+            (is_plain && Features::of(level).safe_retries).then(|| self.changes(scope))?;
         let newest = changes.iter().map(|one| one.event.timestamp.get()).max()?;
         Some(Transfer {
             // This distance keeps the timestamp in the group's lane.

@@ -23,7 +23,7 @@ use net::tigerbeetle::Release;
 use net::tigerbeetle::message::{Envelope, Message, Request};
 use net::tigerbeetle::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
 use raft::ids::Time;
-use raft::levels::ORIGINS_LEVEL;
+use raft::levels::Features;
 use raft::state_machine::StateMachine;
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -102,7 +102,7 @@ impl LedgerClient {
     fn race(&mut self, world: &World, cluster: usize) {
         let level = world.newest(Scope { cluster, group: 0 }, Ledger::level);
         let groups = world.plan.asked.topology.clusters[cluster].groups;
-        let is_checked = groups > 1 && level >= Some(ORIGINS_LEVEL);
+        let is_checked = groups > 1 && Features::of(level.unwrap_or(0)).unique_account_ids;
         let Some(id) = is_checked.then(|| self.contested.next()).flatten() else {
             return;
         };

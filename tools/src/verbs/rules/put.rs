@@ -10,7 +10,7 @@ use engine::{Client, CreateResult, GroupId};
 use ledger::capacity::TableRows;
 use ledger::instruction::operation::{PUT_RULES, RAISE_LIMITS};
 use ledger::status::PutRulesStatus;
-use raft::levels::{ORIGINS_LEVEL, RULES_LEVEL};
+use raft::levels::{Features, ORIGINS_LEVEL, RULES_LEVEL};
 use rulebook::{stored, words};
 use rules::limits::{MARKS_MAX, SIGNATURES_NEEDED};
 use rules::policy::Policy;
@@ -51,14 +51,16 @@ pub(super) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     let (path, connection) = (&arguments.file, &arguments.connection);
     let file = check::read_signed(path)?;
     let survey = Survey::take(&connection.nodes)?;
-    let (level, what) = match file.policy().needs_level_6() {
+    let features = Features::of(survey.level());
+    let (is_supported, level, what) = match file.policy().needs_level_6() {
         true => (
+            features.strict_rules,
             ORIGINS_LEVEL,
             "counts, sums of credits, weeks, rolling periods and time zones",
         ),
-        false => (RULES_LEVEL, "rules"),
+        false => (features.rules, RULES_LEVEL, "rules"),
     };
-    if survey.level() < level {
+    if !is_supported {
         let cause = format!(
             "its level is {}, and {what} need level {level}",
             survey.level()

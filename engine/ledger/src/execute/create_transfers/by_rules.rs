@@ -135,7 +135,7 @@ impl TransferCreation<'_> {
         if event.flags().has(TransferFlags::POST_PENDING_TRANSFER) {
             self.books.rules.judge_post(&facts)?;
         }
-        if self.books.has_strict_rules() {
+        if self.books.features.strict_rules {
             let stored = resolution::complete(event, &pending.transfer, &resolution);
             self.books.rules.judge_replacement(&facts, &stored)?;
         }

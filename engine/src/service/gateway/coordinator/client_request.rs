@@ -9,7 +9,6 @@ use std::net::Ipv4Addr;
 
 use bytes::Bytes;
 use ledger::instruction::operation::{RESERVE, RESOLVE};
-use ledger::limits::SAFE_RETRIES_LEVEL;
 use ledger::status::CreateResult;
 use net::request::{Consistency, ReplyHead, RequestHead};
 use net::tigerbeetle::Release;
@@ -19,7 +18,7 @@ use net::tigerbeetle::older::Older;
 use net::tigerbeetle::operation::{self, Shape};
 use raft::caller::Caller;
 use raft::ids::Time;
-use raft::levels::ORIGINS_LEVEL;
+use raft::levels::{Features, ORIGINS_LEVEL};
 use shard::sessions::{self, Outcome};
 use transaction::{address, votes};
 
@@ -195,14 +194,14 @@ impl ClientRequest {
 
     /// Returns true if this request's chains use the protocol of level 5.
     pub(super) fn has_intents(&self) -> bool {
-        self.level >= Some(SAFE_RETRIES_LEVEL.into())
+        Features::of(self.level.unwrap_or(0)).intents
     }
 
     /// Returns true if the request creates accounts whose ids must be new to all of these groups.
     pub(super) fn checks_ids(&self, groups: u64) -> bool {
         self.request.operation == operation::CREATE_ACCOUNTS
             && groups > 1
-            && self.level >= Some(ORIGINS_LEVEL.into())
+            && Features::of(self.level.unwrap_or(0)).unique_account_ids
     }
 
     /// Drops the rows of the answers so far that cannot be part of the reply to a query.
@@ -245,7 +244,7 @@ impl Coordinator {
         let known = self.known.get_mut(&request.client).filter(|known| {
             u64::from(known.session) == request.session
                 && now.since(known.checked_at) < limits::KNOWN_NS
-                && (!needs_level || known.level >= Some(ORIGINS_LEVEL.into()))
+                && (!needs_level || Features::of(known.level.unwrap_or(0)).unique_account_ids)
         });
         match known {
             Some(known) => {

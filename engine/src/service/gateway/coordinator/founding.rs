@@ -34,7 +34,7 @@ impl Coordinator {
     pub(super) fn awaits_founding(&mut self, id: u64, now: Time, out: &mut Vec<Effect>) -> bool {
         let in_flight = self.in_flight.get_mut(&id).expect("it is under way");
         let (operation, groups) = (in_flight.request.operation, self.layout.groups);
-        if in_flight.level != Some(0)
+        if (in_flight.level).is_none_or(|level| raft::levels::Features::of(level).transactions)
             || ![CREATE_ACCOUNTS, CREATE_TRANSFERS].contains(&operation)
             || std::mem::replace(&mut in_flight.has_checked_founding, true)
         {

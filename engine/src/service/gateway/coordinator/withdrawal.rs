@@ -15,7 +15,7 @@ use bytes::Bytes;
 use ledger::status::CreateResult;
 use net::tigerbeetle::batches::{self, Batches};
 use raft::ids::Time;
-use raft::levels::ORIGINS_LEVEL;
+use raft::levels::Features;
 use transaction::mutants::{Mutant, is_planted};
 use zerocopy::IntoBytes;
 
@@ -84,7 +84,9 @@ impl Coordinator {
         match request.request.parent {
             WITHOUT_SESSION => Chains::AllTransactions,
             _ if is_planted(Mutant::ChainsKeepSession) => Chains::AfterParts,
-            OF_LEDGER_CLIENT if is_alone || request.level >= Some(ORIGINS_LEVEL.into()) => {
+            OF_LEDGER_CLIENT
+                if is_alone || Features::of(request.level.unwrap_or(0)).sessionless_chains =>
+            {
                 Chains::HandedBack
             }
             _ => Chains::AfterParts,
