@@ -24,7 +24,6 @@ pub(crate) mod balance_stream;
 pub(crate) mod balances;
 pub(crate) mod chapter_order;
 pub(crate) mod chapter_set;
-pub(crate) mod collisions;
 pub(crate) mod event_row;
 pub(crate) mod find_blocks;
 pub(crate) mod hash_index;

@@ -14,12 +14,14 @@
 //! - An invalid event gets a status in the reply, and never causes an error or a panic.
 //!
 //! Each folder imports only from those before it: `records`, `memory`, `chapter`, `volumes`,
-//! `tables`, `execute`, `query`, `persist`. The table of operations and the state machine are on top.
+//! `tables`, `execute`, `query`, `legacy`, `persist`. The table of operations and the state machine are
+//! on top.
 
 pub mod chapter;
 mod execute;
 pub mod instruction;
 pub mod ledger;
+mod legacy;
 #[cfg(test)]
 mod long_books;
 mod memory;

@@ -27,7 +27,7 @@ const CRATES: [Layers; 3] = [
     },
     Layers {
         root: "engine/ledger/src/",
-        order: "records memory chapter volumes tables execute query persist operations instruction seen \
+        order: "records memory chapter volumes tables execute query legacy persist operations instruction seen \
                 ledger long_books old_names",
         exempts_tests: true,
     },

@@ -15,12 +15,11 @@ use rows::{BLOCK_ROWS, SLACK};
 use xxhash_rust::xxh3::Xxh3;
 use zerocopy::{FromBytes, FromZeros, IntoBytes, little_endian::U128};
 
-use crate::chapter::collisions::{Collisions, Homes};
 use crate::chapter::event_row::EventRow;
 use crate::chapter::hash_index::{Shape, write_directory};
 use crate::chapter::packed_rows::PackedRows;
 use crate::chapter::{
-    CHAPTER_VERSION, CHAPTER_VERSION_PART, CHAPTER_VERSION_PLAIN, CHAPTER_VERSION_SPARSE, Chapter,
+    CHAPTER_VERSION, CHAPTER_VERSION_PART, CHAPTER_VERSION_PLAIN, CHAPTER_VERSION_SPARSE,
     FOOTER_BYTES, Footer, MAGIC, Name, Section, place_bits,
 };
 use crate::persist::gathering::{Buffers, Gathered, Pool};
@@ -69,8 +68,6 @@ pub(crate) struct ChapterWriter {
     /// The file offset at which the current section starts.
     section: u64,
     pool: Pool,
-    /// The ids that were read ahead to sort hash collisions. Only chapters above tier 0 use them.
-    collisions: Collisions,
 }
 
 impl Drop for ChapterWriter {
@@ -130,7 +127,7 @@ impl ChapterWriter {
         };
         let version = if from.is_packed {
             CHAPTER_VERSION
-        } else if from.is_sparse {
+        } else if from.merge.is_sparse {
             CHAPTER_VERSION_SPARSE
         } else if name.part().is_some() {
             CHAPTER_VERSION_PART
@@ -151,8 +148,8 @@ impl ChapterWriter {
         // no read-ahead of ids, because its rows are recent enough to be cached.
         let stage = match name.tier {
             0 => ChapterStage::Keys(0),
-            _ if from.omits_ids => ChapterStage::Slice(Index::Fields, 0),
-            2 if !Homes::new(&from.homes, row_bits, shape).rise() => ChapterStage::Collisions(0),
+            _ if from.merge.omits_ids => ChapterStage::Slice(Index::Fields, 0),
+            2 if !from.merge.ids_rise(shape) => ChapterStage::Collisions(0),
             _ => ChapterStage::Slice(Index::Ids, 0),
         };
         Self {
@@ -166,7 +163,6 @@ impl ChapterWriter {
             handed: 0,
             section: 0,
             pool,
-            collisions: Collisions::default(),
         }
     }
 
@@ -303,48 +299,28 @@ impl ChapterWriter {
             };
             entries.gather(shape, slice, gathered);
         } else {
-            let lower = self.from.lower.iter().map(|chapter| match index {
-                Index::Ids => chapter.ids(),
-                Index::Fields => chapter.fields(),
-            });
-            let is_thinned = index == Index::Fields && self.from.is_sparse;
-            let row_bits = is_thinned.then_some(self.from.row_bits);
-            entries.join(shape, slice, lower, row_bits);
+            (self.from.merge).join(shape, slice, index == Index::Ids, &mut entries);
         }
         entries.sort(shape);
         if index == Index::Ids && self.from.name.part().is_none() {
-            let homes = Homes::new(&self.from.homes, self.from.row_bits, shape);
-            let mut collisions = core::mem::take(&mut self.collisions);
             entries.each_collision(shape, |same| match self.from.name.tier {
                 0 => {
                     same.sort_by_cached_key(|entry| self.row(shape.place(*entry)).fields().id.get())
                 }
-                _ => collisions.sort(homes, same),
+                _ => self.from.merge.sort_collision(shape, same),
             });
-            self.collisions = collisions;
         }
         let room = &mut self.from.buffers.writing;
         entries.write(&mut room.out);
         room.slice = entries;
     }
 
-    /// Takes one step of reading ahead the ids of colliding entries. The first steps find the
-    /// collisions, one index slice each. The later steps read the ids, one tier-0 chapter each.
     fn read_ids(&mut self, step: usize) -> ChapterStage {
-        let (shape, from) = (self.shape, &mut self.from);
-        let homes = Homes::new(&from.homes, from.row_bits, shape);
-        if let Some(home) = step.checked_sub(shape.slices()) {
-            if home == homes.chapters.len() {
-                return ChapterStage::Slice(Index::Ids, 0);
-            }
-            self.collisions.read(homes, home);
-        } else {
-            let entries = &mut from.buffers.writing.slice;
-            entries.join(shape, step, from.lower.iter().map(Chapter::ids), None);
-            entries.sort(shape);
-            entries.each_collision(shape, |same| self.collisions.want(homes, same));
+        let entries = &mut self.from.buffers.writing.slice;
+        match self.from.merge.read_ids(self.shape, step, entries) {
+            true => ChapterStage::Collisions(step + 1),
+            false => ChapterStage::Slice(Index::Ids, 0),
         }
-        ChapterStage::Collisions(step + 1)
     }
 
     fn write_directory(&mut self, index: Index) -> ChapterStage {
@@ -366,13 +342,14 @@ impl ChapterWriter {
 
     fn write_footer(&mut self) -> ChapterStage {
         // The id range of an index chapter spans the id ranges of all chapters that it covers.
-        for lower in &self.from.lower {
+        for lower in &self.from.merge.lower {
             let (footer, lower) = (&mut self.footer, lower.footer());
             footer.id_min = footer.id_min.get().min(lower.id_min.get()).into();
             footer.id_max = footer.id_max.get().max(lower.id_max.get()).into();
         }
         let time = |place| self.row(place).fields().timestamp;
-        (self.footer.timestamp_first, self.footer.timestamp_last) = match &self.from.lower[..] {
+        (self.footer.timestamp_first, self.footer.timestamp_last) = match &self.from.merge.lower[..]
+        {
             [first, .., last] => (first.footer().timestamp_first, last.footer().timestamp_last),
             _ => (time(0), time((1 << self.from.row_bits) - 1)),
         };

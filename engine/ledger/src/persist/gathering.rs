@@ -10,8 +10,8 @@ use zerocopy::IntoBytes;
 
 use crate::chapter::balance_stream;
 use crate::chapter::{Chapter, Footer, Name};
+use crate::legacy::index_merge::IndexMerge;
 use crate::persist::chapter_writer::room::Room;
-use crate::records::limits::FANOUT_BITS;
 use crate::records::row::TransferRow;
 use crate::tables::event_rows::EventRows;
 
@@ -107,17 +107,9 @@ pub(crate) struct Gathered {
     /// The base-2 logarithm of the number of rows in a tier-0 chapter.
     pub(crate) row_bits: u32,
     pub(crate) is_packed: bool,
-    /// True if the chapter is a sparse index, and if it omits ids; see [`Chapter::is_sparse`] and
-    /// [`Chapter::omits_ids`].
-    pub(crate) is_sparse: bool,
-    pub(crate) omits_ids: bool,
     pub(crate) previous: Previous,
     pub(crate) buffers: Buffers,
-    /// For a chapter above tier 0, `lower` has the chapters whose indexes it merges, and `homes`
-    /// the tier-0 chapters that hold the rows. A part of a split index reads no rows, so its
-    /// `homes` is empty.
-    pub(crate) lower: Vec<Chapter>,
-    pub(crate) homes: Vec<Chapter>,
+    pub(crate) merge: IndexMerge,
 }
 
 impl Gathered {
@@ -126,7 +118,7 @@ impl Gathered {
     pub(crate) fn has_common_values(&self) -> bool {
         match self.name.tier {
             0 => self.is_packed,
-            _ => self.lower.iter().all(Chapter::has_common_values),
+            _ => self.merge.lower.iter().all(Chapter::has_common_values),
         }
     }
 
@@ -139,12 +131,9 @@ impl Gathered {
             name,
             row_bits,
             is_packed: name.tier == 0 && rows.is_packed((name.ordinal as usize) << row_bits),
-            is_sparse: false,
-            omits_ids: false,
             previous,
             buffers,
-            lower: Vec::new(),
-            homes: Vec::new(),
+            merge: IndexMerge::default(),
         }
     }
 
@@ -152,7 +141,7 @@ impl Gathered {
     /// which to continue, or `None` when the input is complete.
     pub(crate) fn take(&mut self, rows: &EventRows, first: usize) -> Option<usize> {
         if self.name.tier > 0 {
-            self.take_indexes(rows);
+            self.merge = IndexMerge::of(rows, self.name);
             return None;
         }
         let count = 1 << self.row_bits;
@@ -191,23 +180,6 @@ impl Gathered {
         self.has_taken(end)
     }
 
-    /// Collects the lower-tier chapters for a chapter above tier 0, and decides whether its index
-    /// is sparse.
-    fn take_indexes(&mut self, rows: &EventRows) {
-        self.lower = self.covered(rows, self.name.whole().tier - 1);
-        if self.name.part().is_none() {
-            self.homes = self.covered(rows, 0);
-        }
-        if self.name.tier == 1 {
-            let first = rows.sparse_from();
-            self.is_sparse = first.is_some_and(|first| self.name.ordinal >= first);
-            self.omits_ids = self.is_sparse && rows.chapter_set().rising().would_rise(&self.lower);
-        } else {
-            self.is_sparse = self.lower.iter().any(Chapter::is_sparse);
-            self.omits_ids = self.lower.iter().all(Chapter::omits_ids);
-        }
-    }
-
     /// Returns `end` if the chapter has more rows to copy. Otherwise it appends the block offsets
     /// and the padding, and returns `None`.
     fn has_taken(&mut self, end: usize) -> Option<usize> {
@@ -218,15 +190,5 @@ impl Gathered {
         buffers.rows.extend_from_slice(&buffers.blocks);
         buffers.rows.extend_from_slice(&[0; SLACK]);
         None
-    }
-
-    /// Returns the chapters of a lower tier that this chapter covers.
-    fn covered(&self, rows: &EventRows, tier: usize) -> Vec<Chapter> {
-        let name = self.name.whole();
-        let bits = FANOUT_BITS * (name.tier - tier) as u32;
-        let ordinals = name.ordinal << bits..(name.ordinal + 1) << bits;
-        ordinals
-            .map(|ordinal| rows.chapter_set().chapter(Name { tier, ordinal }).clone())
-            .collect()
     }
 }

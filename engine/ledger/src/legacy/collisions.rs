@@ -29,7 +29,7 @@ pub(crate) struct Collisions {
 /// The tier-0 chapters that hold the rows of an index that is being merged.
 #[derive(Clone, Copy)]
 pub(crate) struct Homes<'a> {
-    pub(crate) chapters: &'a [Chapter],
+    chapters: &'a [Chapter],
     row_bits: u32,
     /// The layout of the merged index.
     shape: Shape,
