@@ -25,9 +25,9 @@ use ledger::transaction::{
 use ledger::transfer::Transfer;
 use zerocopy::{FromBytes, IntoBytes};
 
+use crate::attempt::is_confidential;
 use crate::mutants::{Mutant, is_planted};
 use crate::regions::{Region, Regions};
-use crate::running::is_confidential;
 use crate::{address, decisions, numbers};
 
 /// The ids that a transaction derives from its number for its own rows are multiples of this value.

@@ -1,17 +1,8 @@
-//! The coordinator below level 5, which runs two-phase commit with reservations for all cross-group
-//! chains of one client request.
-//!
-//! - Each round batches the sub-requests of all chains by group.
-//! - Chains that conflict with each other run one after the other ([`crate::waves`]).
-//! - If a group in a remote region does not respond, the caller passes an empty answer, and the
-//!   chain proceeds without that group's answer.
+//! The chains that a coordinator runs, and the coordinator for clusters below level 5.
 
-use ledger::status::CreateResult;
 use ledger::transfer::Transfer;
 
-use crate::round::{Round, put};
-use crate::running::Running;
-use crate::{Ask, Garbled, waves};
+pub use crate::legacy::carrier::Carrier;
 
 /// A linked chain of transfers that spans several groups.
 #[derive(Clone, Debug)]
@@ -34,99 +25,4 @@ pub struct Across {
     /// The group in a decision cluster that records the outcome. If it is `None`, the chain's first
     /// group in the local region decides.
     pub decider: Option<u64>,
-}
-
-/// The two-phase commit coordinator for the chains of one request. It does no I/O: the caller sends
-/// the requests from `asks` and passes the replies to `answered`.
-pub struct Carrier {
-    chains: Vec<Running>,
-    waves: Vec<u32>,
-    round: Round,
-}
-
-impl Carrier {
-    /// Creates a coordinator for these chains. `after` is the latest timestamp that the client has
-    /// seen, or 0 if it is unknown.
-    #[must_use]
-    pub fn new(chains: Vec<Chain>, after: u64) -> Self {
-        let running = |chain: Chain| {
-            let (groups, events): (Vec<u64>, Vec<Transfer>) = chain.events.into_iter().unzip();
-            let running = Running::new(chain.number, events.clone(), &groups, chain.across);
-            (running, events)
-        };
-        let (chains, events): (Vec<Running>, Vec<Vec<Transfer>>) =
-            chains.into_iter().map(running).unzip();
-        Self {
-            waves: waves::of_chains(events.iter().map(|events| &events[..])),
-            chains,
-            round: Round::new(after),
-        }
-    }
-
-    /// Returns the requests of the next round. The list is empty when all chains have ended.
-    pub fn asks(&mut self) -> Vec<Ask> {
-        let open = self.chains.iter().zip(&self.waves);
-        let open = open.filter(|(chain, _)| !chain.is_done());
-        let Some(wave) = open.map(|(_, wave)| *wave).min() else {
-            return Vec::new();
-        };
-        let mut asks = Vec::new();
-        self.round.begin();
-        for (at, chain) in self.chains.iter().enumerate() {
-            if self.waves[at] != wave {
-                continue;
-            }
-            for question in chain.questions(self.round.after, |_| false) {
-                self.round.ask(at, &question, &mut asks);
-            }
-        }
-        asks
-    }
-
-    /// Returns the notifications that report the outcomes to groups in remote regions. Send them
-    /// after all chains have ended, without waiting for the answers.
-    #[must_use]
-    pub fn news(&self) -> Vec<Ask> {
-        let mut asks = Vec::new();
-        for question in self.chains.iter().flat_map(Running::news) {
-            put(&question, &mut asks);
-        }
-        asks
-    }
-
-    /// Processes the answers to the last round's requests, in the same order. Pass an empty answer
-    /// for a remote region that did not respond.
-    ///
-    /// # Errors
-    /// Fails if the number of answers is wrong, or if an answer from the local cluster does not
-    /// match its request.
-    pub fn answered<B: AsRef<[u8]>>(&mut self, answers: &[B]) -> Result<(), Garbled> {
-        self.round.answered(&mut self.chains, answers).map(drop)
-    }
-
-    /// Returns whether a group was busy, in which case the next round should wait a few
-    /// milliseconds.
-    #[must_use]
-    pub const fn has_to_wait(&self) -> bool {
-        self.round.pause_ns > 0
-    }
-
-    /// Returns the nanoseconds that the next requests should wait.
-    #[must_use]
-    pub const fn pause_ns(&self) -> u64 {
-        self.round.pause_ns
-    }
-
-    /// Returns the latest timestamp that the client or an answer from the local region has
-    /// reported.
-    #[must_use]
-    pub const fn after(&self) -> u64 {
-        self.round.after
-    }
-
-    /// Returns the results of each chain. Call it once `asks` returns no more requests.
-    #[must_use]
-    pub fn results(&self) -> Vec<Vec<CreateResult>> {
-        self.chains.iter().map(Running::results).collect()
-    }
 }

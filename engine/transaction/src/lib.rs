@@ -27,11 +27,13 @@
 //! - [`reconcile::Reconciler`] settles the transactions that such a loss has left open or partial.
 
 pub mod address;
+mod attempt;
 pub mod border;
 pub mod carrier;
 pub mod decisions;
 pub mod fuzz;
 pub mod history_check;
+mod legacy;
 #[doc(hidden)]
 pub mod mutants;
 pub mod numbers;
@@ -41,12 +43,14 @@ pub mod regions;
 pub mod resolver;
 mod round;
 pub mod routes;
-mod running;
 pub mod sequence;
 pub mod syntax;
 pub mod versions;
 pub mod votes;
-pub mod waves;
+
+#[doc(hidden)]
+pub use crate::legacy::ChainCoordinator;
+pub use crate::legacy::waves;
 
 use ledger::transaction::{Answer, Resolve, State};
 use zerocopy::{FromBytes, IntoBytes};

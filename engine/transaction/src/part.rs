@@ -5,8 +5,8 @@ use ledger::status::CreateTransferStatus;
 use ledger::transaction::{Answer, CONCEALED, NUMBER_TAKEN, State};
 
 use crate::address;
+use crate::attempt::{EXPIRED_PENDING, GIVEN_UP, RESTARTED};
 use crate::carrier::Across;
-use crate::running::{EXPIRED_PENDING, GIVEN_UP, RESTARTED};
 
 /// The lowest status number that is not one of TigerBeetle's errors. Statuses from here on are
 /// Quorate's own, or mean success.

@@ -1,7 +1,7 @@
 //! One round of a coordinator's requests: it batches the sub-requests of many chains by group, and
 //! hands each answer to its chain.
 
-use crate::running::{Question, Running, Wait};
+use crate::attempt::{CommitAttempt, Question, Wait};
 use crate::{Ask, Garbled};
 
 /// The maximum size of a request body in bytes. The sub-request of a single chain is always
@@ -49,7 +49,7 @@ impl Round {
     /// ascending order.
     pub(crate) fn answered<B: AsRef<[u8]>>(
         &mut self,
-        chains: &mut [Running],
+        chains: &mut [CommitAttempt],
         answers: &[B],
     ) -> Result<Vec<usize>, Garbled> {
         if answers.len() != self.asked.len() {

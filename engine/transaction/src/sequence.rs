@@ -20,12 +20,12 @@ use ledger::status::CreateResult;
 use ledger::transaction::{Context, ID_EXISTS};
 use ledger::transfer::{Transfer, TransferFlags};
 
+use crate::attempt::{CommitAttempt, Order, Step, Wait};
 use crate::carrier::Chain;
 use crate::mutants::{Mutant, is_planted};
 use crate::resolver::PATIENCE_NS;
 use crate::round::{Round, overflows, put};
 use crate::routes::Routes;
-use crate::running::{Order, Running, Step, Wait};
 use crate::{Ask, Garbled, address, numbers};
 
 /// The smallest number of chains for which a trial saves more than it risks.
@@ -77,17 +77,17 @@ impl Member {
         }
     }
 
-    fn running(&self) -> Running {
+    fn attempt(&self) -> CommitAttempt {
         let (chain, order) = (&self.chain, self.order());
         let (groups, events): (Vec<u64>, Vec<Transfer>) = chain.events.iter().copied().unzip();
         let groups = &groups[..groups.len() - usize::from(order.is_open_ended)];
-        Running::new(chain.number, events, groups, chain.across).in_order(order)
+        CommitAttempt::new(chain.number, events, groups, chain.across).in_order(order)
     }
 }
 
 /// Returns the transaction that has the events of all chains, if they allow one. A payment between
 /// regions stays a transaction of its own, because a reconciliation repairs each one separately.
-fn trial(members: &[Member]) -> Option<Running> {
+fn trial(members: &[Member]) -> Option<CommitAttempt> {
     let first = members
         .first()
         .filter(|_| members.len() >= TRIAL_CHAINS_MIN)?;
@@ -101,11 +101,13 @@ fn trial(members: &[Member]) -> Option<Running> {
         events.extend(member.chain.events.iter().map(|(_, event)| *event));
     }
     let number = numbers::next(first.chain.number, numbers::fingerprint(events.iter()));
-    Some(Running::new(number, events, &groups, None).in_order(Order {
-        flags,
-        is_trial: true,
-        ..Order::default()
-    }))
+    Some(
+        CommitAttempt::new(number, events, &groups, None).in_order(Order {
+            flags,
+            is_trial: true,
+            ..Order::default()
+        }),
+    )
 }
 
 /// The two-phase commit coordinator for the chains of one request, from level 5 on. It does no I/O:
@@ -113,7 +115,7 @@ fn trial(members: &[Member]) -> Option<Running> {
 pub struct Sequence {
     members: Vec<Member>,
     /// The trial alone, or one attempt for each member.
-    chains: Vec<Running>,
+    chains: Vec<CommitAttempt>,
     is_trial: bool,
     /// The index of the first chain that has not ended.
     first: usize,
@@ -167,7 +169,7 @@ impl Sequence {
             is_trial: trial.is_some(),
             chains: match trial {
                 Some(trial) => vec![trial],
-                None => members.iter().map(Member::running).collect(),
+                None => members.iter().map(Member::attempt).collect(),
             },
             window: members.len(),
             members,
@@ -195,7 +197,7 @@ impl Sequence {
     #[must_use]
     pub fn unique_among(mut self, groups: u64, is_alone: bool) -> Self {
         (self.groups, self.is_alone) = (groups, is_alone);
-        self.chains.iter_mut().for_each(Running::check_ids);
+        self.chains.iter_mut().for_each(CommitAttempt::check_ids);
         self
     }
 
@@ -205,7 +207,7 @@ impl Sequence {
     /// The caller must send the [notifications](Self::take_news) of a round before its requests.
     #[must_use]
     pub fn by_routes(mut self, routes: &Routes) -> Self {
-        let payee = self.chains.first().and_then(Running::payee);
+        let payee = self.chains.first().and_then(CommitAttempt::payee);
         let payee = payee.filter(|_| self.chains.iter().all(|chain| chain.payee() == payee));
         let deciders = &mut self.round.deciders;
         if let Some(route) = payee.and_then(|payee| routes.get(&address::cluster(payee)))
@@ -395,7 +397,9 @@ impl Sequence {
 
     fn leave_shortcut(&mut self) {
         if std::mem::take(&mut self.takes_shortcut) {
-            self.chains.iter_mut().for_each(Running::leave_shortcut);
+            self.chains
+                .iter_mut()
+                .for_each(CommitAttempt::leave_shortcut);
         }
     }
 
@@ -407,7 +411,10 @@ impl Sequence {
             *renewed_at = now;
             // The route is as old as the request, so its decider may have failed meanwhile.
             self.leave_shortcut();
-            for question in self.chains[self.first..].iter().flat_map(Running::renewals) {
+            for question in self.chains[self.first..]
+                .iter()
+                .flat_map(CommitAttempt::renewals)
+            {
                 put(&question, &mut self.news);
             }
         }
@@ -451,7 +458,11 @@ impl Sequence {
             self.window = 1;
         }
         let before = self.first;
-        while self.chains.get(self.first).is_some_and(Running::is_done) {
+        while self
+            .chains
+            .get(self.first)
+            .is_some_and(CommitAttempt::is_done)
+        {
             self.first += 1;
         }
         if self.first > before {
@@ -463,9 +474,9 @@ impl Sequence {
 
     /// Goes on chain by chain.
     fn end_trial(&mut self) {
-        self.chains = self.members.iter().map(Member::running).collect();
+        self.chains = self.members.iter().map(Member::attempt).collect();
         if self.groups > 0 {
-            self.chains.iter_mut().for_each(Running::check_ids);
+            self.chains.iter_mut().for_each(CommitAttempt::check_ids);
         }
         (self.is_trial, self.window) = (false, self.members.len());
         (self.blocked_at, self.stalls, self.begun) = (None, 0, 0);
@@ -522,7 +533,7 @@ impl Sequence {
         let earlier = self.earlier_results.iter().cloned();
         if !self.is_trial {
             return earlier
-                .chain(self.chains.iter().map(Running::results))
+                .chain(self.chains.iter().map(CommitAttempt::results))
                 .collect();
         }
         let mut all = self.chains[0].results().into_iter();

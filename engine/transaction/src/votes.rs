@@ -19,9 +19,9 @@ use ledger::transaction::{
 };
 use zerocopy::{FromBytes, IntoBytes};
 
+use crate::attempt::{Question, RESTARTED};
 use crate::mutants::{Mutant, is_planted};
 use crate::round::put;
-use crate::running::{Question, RESTARTED};
 use crate::{Ask, address};
 
 /// The flag of a reservation's context that asks the payee's port for a vote.

@@ -9,7 +9,7 @@ use ledger::transaction::number;
 use ledger::transfer::Transfer;
 use transaction::carrier::{Across, Carrier, Chain};
 use transaction::sequence::Sequence;
-use transaction::{Ask, Garbled, address, numbers};
+use transaction::{Ask, ChainCoordinator, address, numbers};
 
 use crate::judges::{check_told, judge};
 use crate::world::World;
@@ -19,48 +19,15 @@ const SECOND: u64 = 1_000_000_000;
 /// A chain's events, each with its group.
 type Events = Vec<(u64, Transfer)>;
 
-/// The coordinator that the world's level calls for.
-enum Coordinator {
-    Reservations(Carrier),
-    Intents(Box<Sequence>),
-}
-
-impl Coordinator {
-    fn new(chain: Chain, world: &World) -> Self {
-        if !world.has_intents() {
-            return Self::Reservations(Carrier::new(vec![chain], 0));
-        }
-        let own = chain.across.and_then(|across| across.decider);
-        let others = world.deciders().into_iter().filter(|_| own.is_some());
-        let deciders = Vec::from_iter(own.into_iter().chain(others));
-        Self::Intents(Box::new(Sequence::new(vec![chain.into()], 0, &deciders)))
+/// Returns the coordinator that the world's level calls for.
+fn coordinator(chain: Chain, world: &World) -> ChainCoordinator {
+    if !world.has_intents() {
+        return ChainCoordinator::Reservations(Carrier::new(vec![chain], 0));
     }
-
-    /// Returns the requests of the next round, and the notifications that are due.
-    fn next_round(&mut self) -> (Vec<Ask>, Vec<Ask>) {
-        match self {
-            Self::Reservations(carrier) => match carrier.asks() {
-                asks if asks.is_empty() => (asks, carrier.news()),
-                asks => (asks, Vec::new()),
-            },
-            Self::Intents(sequence) => (sequence.asks(), sequence.take_news()),
-        }
-    }
-
-    /// Processes a round's answers, and returns the nanoseconds to wait.
-    fn answered(&mut self, answers: &[Vec<u8>]) -> Result<u64, Garbled> {
-        match self {
-            Self::Reservations(one) => one.answered(answers).map(|()| one.pause_ns()),
-            Self::Intents(one) => one.answered(answers).map(|()| one.pause_ns()),
-        }
-    }
-
-    fn results(&self) -> Vec<Vec<CreateResult>> {
-        match self {
-            Self::Reservations(carrier) => carrier.results(),
-            Self::Intents(sequence) => sequence.results(),
-        }
-    }
+    let own = chain.across.and_then(|across| across.decider);
+    let others = world.deciders().into_iter().filter(|_| own.is_some());
+    let deciders = Vec::from_iter(own.into_iter().chain(others));
+    ChainCoordinator::Intents(Box::new(Sequence::new(vec![chain.into()], 0, &deciders)))
 }
 
 /// A simulated process that coordinates one chain.
@@ -69,7 +36,7 @@ struct Carrying {
     home: u32,
     chain: usize,
     number: u128,
-    carrier: Coordinator,
+    carrier: ChainCoordinator,
     asks: Vec<Ask>,
     answers: Vec<Option<Vec<u8>>>,
 }
@@ -169,7 +136,7 @@ impl Carriers {
                     events,
                     across,
                 };
-                let mut carrier = Coordinator::new(chain, world);
+                let mut carrier = coordinator(chain, world);
                 let (asks, _) = carrier.next_round();
                 self.all.push(Carrying {
                     home,
@@ -242,8 +209,9 @@ impl Carriers {
             return Ok(());
         }
         let answers: Vec<Vec<u8>> = carrying.answers.drain(..).flatten().collect();
-        let pause_ns = carrying.carrier.answered(&answers);
-        if pause_ns.map_err(|_| "a garbled answer")? > 0 {
+        let answered = carrying.carrier.answered(&answers);
+        let (pause_ns, _) = answered.map_err(|_| "a garbled answer")?;
+        if pause_ns > 0 {
             world.now += SECOND / 10;
         }
         let (home, (asks, news)) = (carrying.home, carrying.carrier.next_round());

@@ -5,11 +5,11 @@
 
 use ledger::transaction::CONCEALED;
 
+use crate::attempt::{CommitAttempt, Question, Step};
 use crate::mutants::{Mutant, is_planted};
-use crate::running::{Question, Running, Step};
 use crate::votes;
 
-impl Running {
+impl CommitAttempt {
     /// Returns the only remote group that has events of the chain, if there is exactly one.
     pub(crate) fn payee(&self) -> Option<u64> {
         let mut abroad =

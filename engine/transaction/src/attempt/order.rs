@@ -4,9 +4,9 @@
 use ledger::status::CreateTransferStatus;
 use ledger::transaction::{Context, State};
 
+use crate::attempt::{CommitAttempt, GIVEN_UP, RESTARTED, Reason, Step};
 use crate::mutants::{Mutant, is_planted};
 use crate::part::Part;
-use crate::running::{GIVEN_UP, RESTARTED, Reason, Running, Step};
 use crate::{address, numbers};
 
 /// The number of a chain's attempts that may ask other regions. Without this limit, a remote region
@@ -55,7 +55,7 @@ pub(crate) struct Order {
     pub(crate) waits_since: Option<u64>,
 }
 
-impl Running {
+impl CommitAttempt {
     /// Makes the chain ask for intents, and take several attempts.
     pub(crate) fn in_order(mut self, mut order: Order) -> Self {
         order.fingerprint = numbers::fingerprint(self.events.iter());

@@ -5,10 +5,10 @@ use ledger::transaction::{CONCEALED, Context, DELEGATE, Reserve, Resolve, TELL, 
 use ledger::transfer::Transfer;
 use zerocopy::IntoBytes;
 
+use crate::attempt::{CommitAttempt, Step, is_confidential};
 use crate::decisions;
 use crate::mutants::{Mutant, is_planted};
 use crate::part::Part;
-use crate::running::{Running, Step, is_confidential};
 use crate::votes::ASKS_FOR_VOTE;
 
 /// The nanoseconds after which a waiting chain asks for a place in the lines of its accounts. Most waits
@@ -24,7 +24,7 @@ pub(crate) struct Question {
     pub(crate) bytes: Vec<u8>,
 }
 
-impl Running {
+impl CommitAttempt {
     /// Returns the sub-requests for the current step. `after` is the latest timestamp seen.
     /// `is_behind` says whether an earlier chain of the request comes first in a group.
     pub(crate) fn questions(&self, after: u64, is_behind: impl Fn(u64) -> bool) -> Vec<Question> {

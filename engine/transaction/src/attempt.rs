@@ -28,6 +28,7 @@ use ledger::transfer::Transfer;
 pub(crate) use self::order::Order;
 pub(crate) use self::questions::Question;
 use crate::carrier::Across;
+use crate::legacy::reservations;
 use crate::mutants::{Mutant, is_planted};
 use crate::part::Part;
 use crate::{Garbled, address};
@@ -98,7 +99,7 @@ pub(crate) enum Wait {
 type Reason = (usize, u32);
 
 /// The coordinator's state for the current attempt of one chain.
-pub(crate) struct Running {
+pub(crate) struct CommitAttempt {
     number: u128,
     events: Vec<Transfer>,
     across: Option<Across>,
@@ -123,7 +124,7 @@ pub(crate) struct Running {
     order: Option<Order>,
 }
 
-impl Running {
+impl CommitAttempt {
     /// Creates the first attempt of a chain. `groups` has the group of each event. It omits the
     /// last event of a chain that is not closed, which no group needs to see.
     pub(crate) fn new(
@@ -141,7 +142,7 @@ impl Running {
         }
         let gate = parts.iter().position(|part| !part.is_abroad);
         let gate = gate.expect("a chain has an event at home");
-        let mut running = Self {
+        let mut attempt = Self {
             number,
             events,
             across,
@@ -158,9 +159,9 @@ impl Running {
             order: None,
         };
         if let Some(decider) = across.and_then(|across| across.decider) {
-            running.decides(decider);
+            attempt.decides(decider);
         }
-        running
+        attempt
     }
 
     /// Makes this group the decider. If it has no events in the chain, it is added as a part that
@@ -444,22 +445,16 @@ impl Running {
             self.broken = None;
         }
         let (gate, decider) = (&self.parts[self.gate], &self.parts[self.decider]);
-        let step = match (self.order, gate.state(), decider.state()) {
+        let step = match gate.state() {
+            _ if self.order.is_none() => {
+                reservations::step_after_reserving(decider, !ended.is_empty(), self.is_redirected)
+            }
             // The gate's record belongs to a different chain with the same number, so it says
             // nothing about the other parts.
-            (Some(_), Some(State::Refused), _) if gate.status() == RESTARTED => Step::Done,
-            (Some(_), ..) if gate.has_outcome() => Step::Follow,
-            (Some(_), Some(State::Reserved), _) if self.decider == self.gate => Step::Decide,
-            (Some(_), ..) => Step::Gate,
-            (None, _, Some(State::Reserved | State::Unknown)) => Step::Decide,
-            // A peering port may have refused because of its own map, which records nothing. The
-            // decider must still be asked to void.
-            (None, _, Some(State::Refused)) if decider.is_abroad => Step::Decide,
-            // The decider has not been asked yet. It can be skipped if a group has already ended
-            // the transaction, which then can never be posted. That does not hold if a coordinator
-            // with another map sent the events to other groups.
-            (None, _, None) if ended.is_empty() || self.is_redirected => Step::Decide,
-            (None, ..) => Step::Follow,
+            Some(State::Refused) if gate.status() == RESTARTED => Step::Done,
+            _ if gate.has_outcome() => Step::Follow,
+            Some(State::Reserved) if self.decider == self.gate => Step::Decide,
+            _ => Step::Gate,
         };
         if is_planted(Mutant::PostsOnOneYes) && step == Step::Decide {
             self.broken = None;

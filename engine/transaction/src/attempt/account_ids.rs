@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use ledger::status::CreateAccountStatus;
 use ledger::transaction::{ID_EXISTS, ID_INTENDED};
 
+use crate::attempt::{CommitAttempt, HELD_ROUNDS_MAX, RESTARTED, Step};
 use crate::mutants::{Mutant, is_planted};
-use crate::running::{HELD_ROUNDS_MAX, RESTARTED, Running, Step};
 
 const TAKEN: u32 = CreateAccountStatus::ExistsWithDifferentLedger.number();
 
-impl Running {
+impl CommitAttempt {
     /// Makes the chain check its ids before it is decided.
     pub(crate) fn check_ids(&mut self) {
         self.order
