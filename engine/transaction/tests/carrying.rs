@@ -4,9 +4,11 @@
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use ledger::limits::LANES_LEVEL;
 use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transaction::number;
 use ledger::transfer::Transfer;
+use raft::state_machine::StateMachine;
 use transaction::carrier::{Across, Carrier, Chain};
 use transaction::sequence::Sequence;
 use transaction::{Ask, ChainCoordinator, address, numbers};
@@ -171,8 +173,10 @@ impl Carriers {
             world.resolve(group as usize, is_cut_off);
         }
         if world.below(40) == 0 {
-            let group = world.below(groups);
-            world.restart(group as usize);
+            let group = world.below(groups) as usize;
+            world.restart(group);
+            // Raise the level while chains are in progress, as an upgrade would.
+            world.groups[group].raise(LANES_LEVEL);
         }
     }
 

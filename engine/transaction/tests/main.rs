@@ -1,6 +1,7 @@
 //! Tests two-phase commit against real ledgers, with coordinators that may crash at any moment.
 
 mod abroad;
+mod bank;
 mod carrying;
 mod guessing;
 mod judges;

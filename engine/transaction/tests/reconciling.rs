@@ -108,7 +108,7 @@ impl Traffic {
             if address::cluster(ask.group) == silent {
                 answers = answers.checked_sub(1)?;
             }
-            bank.ask(ask)
+            bank.try_ask(ask)
         };
         if let Err(error) = self
             .bank
@@ -139,7 +139,7 @@ fn lose_and_reconcile(seed: u64) -> Result<Vec<Outcome>, String> {
         let bank = &mut traffic.bank;
         let (before, mut dry) = (bank.digests(), Options::new(bank.now));
         dry.is_dry_run = true;
-        let plan = bank.reconcile_with(dry, Bank::ask).expect("all answer");
+        let plan = bank.reconcile_with(dry, Bank::try_ask).expect("all answer");
         check(bank.digests() == before, "a dry run changes nothing")?;
         let report = bank.reconcile();
         check(
@@ -224,7 +224,7 @@ fn payments_in_flight_and_the_edge_of_the_period_raise_no_alarm() {
         let reconciler = Reconciler::new(&traffic.bank.map, options);
         let mut answer = |ask: &Ask| {
             (0..traffic.below(4)).for_each(|_| traffic.step());
-            traffic.bank.ask(ask)
+            traffic.bank.try_ask(ask)
         };
         let report = reconciler
             .run(|asks| asks.iter().map(&mut answer).collect())
@@ -295,7 +295,7 @@ fn a_counter_entry_that_is_refused_is_booked_once_by_a_later_run() {
     let (mut bank, payment) = with_lost_payment(DE, &[US], true);
     let create = |bank: &mut Bank, event: Transfer| {
         let results: Vec<CreateResult> =
-            bank.send(US, operation::CREATE_TRANSFERS, event.as_bytes());
+            bank.call(US, operation::CREATE_TRANSFERS, event.as_bytes());
         assert!(results[0].is_created(), "{results:?}");
     };
     let flags = TransferFlags::PENDING.with(TransferFlags::CLOSING_DEBIT);
@@ -339,7 +339,9 @@ fn missing_accounts_and_a_short_period_leave_the_loss_reported() {
     bank.map = Regions::parse(complete.as_bytes()).expect("a good map");
     let mut options = Options::new(bank.now);
     options.since = bank.now;
-    let report = bank.reconcile_with(options, Bank::ask).expect("all answer");
+    let report = bank
+        .reconcile_with(options, Bank::try_ask)
+        .expect("all answer");
     assert!(report.missed.is_some() && !report.is_settled() && bank.reports_a_loss());
     assert!(bank.reconcile().is_settled() && !bank.reports_a_loss());
 }
@@ -435,7 +437,10 @@ fn two_reconciliations_at_once_book_each_entry_once() {
             let (mut run, answers) = runs.swap_remove(at);
             match run.step(answers) {
                 Step::Ask(asks) => {
-                    runs.push((run, asks.iter().map(|ask| traffic.bank.ask(ask)).collect()));
+                    runs.push((
+                        run,
+                        asks.iter().map(|ask| traffic.bank.try_ask(ask)).collect(),
+                    ));
                 }
                 Step::Done(report) => assert!(report.expect("all answer").is_settled()),
             }

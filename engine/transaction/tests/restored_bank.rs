@@ -4,19 +4,16 @@ use std::collections::BTreeMap;
 
 use ledger::account::Account;
 use ledger::instruction::operation;
-use ledger::ledger::Ledger;
-use ledger::limits::{Limits, SAFE_RETRIES_LEVEL};
+use ledger::limits::SAFE_RETRIES_LEVEL;
 use ledger::payment::PaymentPart;
 use ledger::status::CreateTransferStatus;
 use ledger::transaction::State;
 use ledger::transfer::{Transfer, TransferFlags};
-use raft::ids::Index;
-use raft::state_machine::{Command, StateMachine};
-use transaction::border::{Border, passed, reply};
+use raft::state_machine::StateMachine;
 use transaction::carrier::{Across, Chain};
 use transaction::history_check::HistoryCheck;
 use transaction::reconcile::{Interrupted, Options, Reconciler, Report};
-use transaction::regions::Regions;
+use transaction::regions::{Region, Regions};
 use transaction::resolver::{Home, Resolver};
 use transaction::sequence::Sequence;
 use transaction::{Ask, address, decisions, numbers};
@@ -32,13 +29,6 @@ pub(crate) const FEES: u128 = 2;
 pub(crate) const SUSPENSE: u128 = 9;
 pub(crate) const OWED_TO: u128 = 10;
 pub(crate) const OWED_BY: u128 = 20;
-const LIMITS: Limits = Limits {
-    accounts_max: 100,
-    transfers_max: 100_000,
-    pendings_max: 20_000,
-    chapter_rows: 0,
-    unshelved_max: 100_000,
-};
 
 /// A region's index and one of its groups.
 pub(crate) type Place = (usize, u64);
@@ -55,32 +45,25 @@ pub(crate) fn ledger_of((region, group): Place) -> u32 {
 struct Cluster {
     /// The cluster's numbers, of which the last is its current one.
     numbers: Vec<u64>,
-    groups: Vec<Ledger>,
-    /// The requests of all groups with their times. Every prefix is a consistent cut.
-    log: Vec<(u64, Ask)>,
+    groups: u64,
 }
 
 /// A client's chain, with the place of each transfer. The first is in the client's region.
 pub(crate) type Payment = Vec<(Place, Transfer)>;
 
-pub(crate) struct Bank {
+pub(crate) struct Clusters {
     clusters: Vec<Cluster>,
     pub(crate) map: Regions,
-    pub(crate) now: u64,
     ids: u128,
 }
 
-fn empty_ledger() -> Ledger {
-    let mut ledger = Ledger::new(LIMITS).expect("sound limits");
-    ledger.raise(SAFE_RETRIES_LEVEL);
-    ledger
-}
+pub(crate) type Bank = crate::bank::Bank<Clusters>;
 
 fn map_of(clusters: &[Cluster]) -> Regions {
     let mut text = String::new();
     for (at, cluster) in clusters.iter().enumerate() {
         let (number, former) = cluster.numbers.split_last().expect("it has one");
-        let groups = cluster.groups.len() as u64;
+        let groups = cluster.groups;
         text += &format!("[[region]]\nname = 'r{at}'\ncluster = {number}\nsucceeds = {former:?}\n");
         text += &format!("groups = {groups}\npeering = ['127.0.0.1:{number}']\n");
         if at == DECIDER {
@@ -108,28 +91,32 @@ fn map_of(clusters: &[Cluster]) -> Regions {
     Regions::parse(text.as_bytes()).expect("a good map")
 }
 
+fn addresses(map: &Regions) -> Vec<u64> {
+    let of =
+        |one: &Region| Vec::from_iter((0..one.groups).map(|group| address::of(one.cluster, group)));
+    map.all.iter().flat_map(of).collect()
+}
+
 impl Bank {
     /// Founds three regions with these numbers of groups, and optionally a decision cluster.
     pub(crate) fn new(groups: [u64; 3], has_decider: bool) -> Self {
         let sizes = groups.into_iter().chain(has_decider.then_some(1));
         let clusters = sizes.zip(1..).map(|(groups, number)| Cluster {
             numbers: vec![number],
-            groups: (0..groups).map(|_| empty_ledger()).collect(),
-            log: Vec::new(),
+            groups,
         });
         let clusters: Vec<Cluster> = clusters.collect();
-        let mut bank = Self {
-            map: map_of(&clusters),
-            clusters,
-            now: 1_000_000_000_000,
-            ids: 0,
-        };
+        let (map, ids) = (map_of(&clusters), 0);
+        let addresses = addresses(&map);
+        let mut bank =
+            Self::empty(Clusters { clusters, map, ids }, addresses, 1).at_level(SAFE_RETRIES_LEVEL);
+        bank.request_ns = 1_000_000..1_000_001;
         for place in bank.places().into_iter().filter(|place| place.0 != DECIDER) {
             let debts = (0..3).flat_map(|other| [OWED_TO + other, OWED_BY + other]);
             let kinds = debts.chain([CUSTOMER, FEES, SUSPENSE]);
             let accounts =
                 kinds.map(|kind| Account::new(account(place, kind), ledger_of(place), 1));
-            bank.send::<u8>(
+            bank.call::<u8>(
                 place,
                 operation::CREATE_ACCOUNTS,
                 Vec::from_iter(accounts).as_bytes(),
@@ -142,7 +129,7 @@ impl Bank {
     fn found_decider(&mut self) {
         if self.clusters.len() > DECIDER {
             let accounts = decisions::accounts(&self.map);
-            self.send::<u8>(
+            self.call::<u8>(
                 (DECIDER, 0),
                 operation::CREATE_ACCOUNTS,
                 accounts.as_bytes(),
@@ -162,76 +149,49 @@ impl Bank {
 
     /// Returns the length of a cluster's history, to which it can be restored.
     pub(crate) fn moment(&self, at: usize) -> usize {
-        self.clusters[at].log.len()
+        let places = self.places();
+        self.log.iter().filter(|one| places[one.1].0 == at).count()
     }
 
     /// Restores a cluster to a moment, under a new number or under its own.
     pub(crate) fn restore(&mut self, at: usize, moment: usize, is_renumbered: bool) {
-        let cluster = &mut self.clusters[at];
-        cluster.groups.fill_with(empty_ledger);
-        let log = std::mem::take(&mut cluster.log);
-        for (time, ask) in log.into_iter().take(moment) {
-            cluster.apply(time, ask);
+        let places = self.places();
+        for group in (0..places.len()).filter(|group| places[*group].0 == at) {
+            self.groups[group] = self.empty_ledger(group);
+            self.groups[group].raise(SAFE_RETRIES_LEVEL);
+        }
+        let log = Vec::from_iter(self.log.extract_if(.., |one| places[one.1].0 == at));
+        for (time, group, ask) in log.into_iter().take(moment) {
+            self.apply(time, group, &ask);
         }
         if is_renumbered {
-            cluster
-                .numbers
-                .push(cluster.numbers[cluster.numbers.len() - 1] + 10);
+            let numbers = &mut self.clusters[at].numbers;
+            numbers.push(numbers[numbers.len() - 1] + 10);
             self.map = map_of(&self.clusters);
+            self.addresses = addresses(&self.map);
         }
         self.found_decider();
     }
 
     /// Delivers a client's request. A cluster that no longer runs gives no answer.
-    pub(crate) fn ask(&mut self, ask: &Ask) -> Option<Vec<u8>> {
-        self.now += 1_000_000;
-        let is_it =
-            |one: &&mut Cluster| one.numbers.last() == Some(&address::cluster(ask.group).into());
-        Some(
-            self.clusters
-                .iter_mut()
-                .find(is_it)?
-                .apply(self.now, ask.clone()),
-        )
+    pub(crate) fn try_ask(&mut self, ask: &Ask) -> Option<Vec<u8>> {
+        self.addresses.contains(&ask.group).then(|| self.ask(ask))
     }
 
-    pub(crate) fn send<R: FromBytes + Immutable + Clone>(
+    pub(crate) fn call<R: FromBytes + Immutable + Clone>(
         &mut self,
         place: Place,
         operation: u8,
         body: &[u8],
     ) -> Vec<R> {
-        let (group, body) = (self.address(place), body.to_vec());
-        let answer = self
-            .ask(&Ask {
-                group,
-                operation,
-                body,
-            })
-            .expect("it runs");
+        let answer = self.send(self.address(place), operation, body);
         <[R]>::ref_from_bytes(&answer).expect("a list").to_vec()
     }
 
     /// Delivers a request of a node with the certificate of the region `from`.
     pub(crate) fn ask_from(&mut self, from: usize, ask: &Ask) -> Vec<u8> {
         let map = self.map.clone();
-        let Some(own) = map.of_cluster(address::cluster(ask.group)) else {
-            return Vec::new();
-        };
-        if own.name == map.all[from].name {
-            return self.ask(ask).expect("it runs");
-        }
-        let border = Border { regions: &map, own };
-        let verdicts = border.judge(
-            &map.all[from],
-            address::group(ask.group),
-            ask.operation,
-            &ask.body,
-        );
-        let verdicts = verdicts.expect("a valid request");
-        let body = passed(&verdicts);
-        let answers = self.ask(&Ask { body, ..*ask }).expect("it runs");
-        reply(&verdicts, &mut &answers[..], own.decides)
+        self.ask_across(&map, &map.all[from], ask)
     }
 
     /// Returns a chain in which a customer pays one customer at each of the other places, or a fee
@@ -322,13 +282,8 @@ impl Bank {
             };
             let (resolver, first) =
                 Resolver::begin_at(self.address(place), self.now, Some(home), 0);
-            let (mut resolver, mut asks) =
-                (resolver.asking_gates().with_map(&self.map), vec![first]);
-            while !asks.is_empty() {
-                let answers: Vec<Vec<u8>> =
-                    asks.iter().map(|ask| self.ask_from(place.0, ask)).collect();
-                asks = resolver.answered(&answers).expect("valid answers");
-            }
+            let resolver = resolver.asking_gates().with_map(&self.map);
+            self.run_resolver(resolver, first, |bank, ask| bank.ask_from(place.0, ask));
         }
     }
 
@@ -336,13 +291,13 @@ impl Bank {
     pub(crate) fn reports_a_loss(&mut self) -> bool {
         let mut is_reported = false;
         for place in self.places() {
-            let payments = self.send(place, operation::GET_PARTNER_PAYMENTS, &[]);
+            let payments = self.call(place, operation::GET_PARTNER_PAYMENTS, &[]);
             let mut check =
                 HistoryCheck::new(self.map.all[place.0].cluster as u32, self.address(place));
             for inquiry in check.inquiries(&payments, &self.map) {
                 let answer = self.ask_from(place.0, &inquiry.ask);
                 if let Some(mark) = check.answered(&inquiry, &answer) {
-                    is_reported |= self.ask(&mark).is_some();
+                    is_reported |= self.try_ask(&mark).is_some();
                 }
             }
             is_reported |= payments
@@ -363,7 +318,7 @@ impl Bank {
     }
 
     pub(crate) fn reconcile(&mut self) -> Report {
-        self.reconcile_with(Options::new(self.now), Self::ask)
+        self.reconcile_with(Options::new(self.now), Self::try_ask)
             .expect("all answer")
     }
 
@@ -372,7 +327,7 @@ impl Bank {
         let places = self.places();
         let state = |place| {
             let parts: Vec<PaymentPart> =
-                self.send(place, operation::LOOKUP_PAYMENTS, &number.to_le_bytes());
+                self.call(place, operation::LOOKUP_PAYMENTS, &number.to_le_bytes());
             Some((place, State::from_number(parts.first()?.state.get())?))
         };
         places.into_iter().filter_map(state).collect()
@@ -381,7 +336,7 @@ impl Bank {
     /// Returns the number of a payment's transfers that are posted.
     pub(crate) fn posted(&mut self, payment: &Payment) -> usize {
         let find = |(place, event): &(Place, Transfer)| {
-            self.send::<Transfer>(*place, operation::LOOKUP_TRANSFERS, event.id.as_bytes())
+            self.call::<Transfer>(*place, operation::LOOKUP_TRANSFERS, event.id.as_bytes())
                 .len()
         };
         payment.iter().map(find).sum()
@@ -392,7 +347,7 @@ impl Bank {
         let groups = self.map.all[region].groups;
         let balance = |group| {
             let id = account((region, group), kind).to_le_bytes();
-            let found = self.send::<Account>((region, group), operation::LOOKUP_ACCOUNTS, &id)[0];
+            let found = self.call::<Account>((region, group), operation::LOOKUP_ACCOUNTS, &id)[0];
             found.credits_posted.get() as i128 - found.debits_posted.get() as i128
         };
         (0..groups).map(balance).sum()
@@ -410,27 +365,6 @@ impl Bank {
 
     /// Returns a value that changes with every row of every group.
     pub(crate) fn digests(&self) -> Vec<u128> {
-        let groups = self.clusters.iter().flat_map(|cluster| &cluster.groups);
-        groups.map(StateMachine::digest).collect()
-    }
-}
-
-impl Cluster {
-    fn apply(&mut self, time: u64, ask: Ask) -> Vec<u8> {
-        let (group, mut reply) = (
-            &mut self.groups[address::group(ask.group) as usize],
-            Vec::new(),
-        );
-        let command = Command {
-            index: Index(self.log.len() as u64 + 1),
-            time,
-            operation: ask.operation,
-            payload: &ask.body,
-        };
-        group.apply(command, &mut reply);
-        if ledger::operations::Operation::find(ask.operation).is_some_and(|row| row.writes) {
-            self.log.push((time, ask));
-        }
-        reply
+        self.groups.iter().map(StateMachine::digest).collect()
     }
 }

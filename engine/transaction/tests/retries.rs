@@ -250,7 +250,7 @@ fn closing_waits_for_an_intent_on_the_account() {
     };
     let close = |world: &mut World| {
         let is_held = world.groups[1].is_held(operation::CREATE_TRANSFERS, closing.as_bytes());
-        let reply = world.create(1, operation::CREATE_TRANSFERS, closing.as_bytes());
+        let reply = world.send(1, operation::CREATE_TRANSFERS, closing.as_bytes());
         (
             is_held,
             statuses(<[CreateResult]>::ref_from_bytes(&reply).expect("results")),

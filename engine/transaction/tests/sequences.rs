@@ -65,7 +65,7 @@ fn run(
             coordinators.get_mut(other).map(|other| other.step(many));
         }
         if dice.below(300) == 0 {
-            many.restart(dice.below(many.groups.len() as u64));
+            many.restart(dice.below(many.groups.len() as u64) as usize);
         }
     }
     let results = coordinators[0].finish(many);

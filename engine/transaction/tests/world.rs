@@ -3,31 +3,23 @@
 
 use ledger::account::{Account, AccountFlags};
 use ledger::instruction::operation;
-use ledger::ledger::Ledger;
-use ledger::limits::{LANES_LEVEL, LANES_MAX, Limits, SAFE_RETRIES_LEVEL};
+use ledger::limits::{LANES_MAX, SAFE_RETRIES_LEVEL};
 use ledger::transaction::OpenFilter;
 use ledger::transfer::{Transfer, TransferFlags};
-use raft::ids::Index;
-use raft::state_machine::{Command, StateMachine};
+use raft::state_machine::StateMachine;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
-use transaction::border::{Border, passed, reply};
 use transaction::regions::{PATIENCE_NS_DEFAULT, Regions};
 use transaction::resolver::{Home, PATIENCE_NS, Resolver};
 use transaction::{Ask, address, decisions};
 use zerocopy::IntoBytes;
 
+use crate::bank::Bank;
+
 const SECOND: u64 = 1_000_000_000;
 /// The number of accounts in each group. Account 1 has no balance limit, and the others may not be
 /// overdrawn.
 pub(crate) const ACCOUNTS: u128 = 4;
-const LIMITS: Limits = Limits {
-    accounts_max: 100,
-    transfers_max: 100_000,
-    pendings_max: 1_000,
-    chapter_rows: 0,
-    unshelved_max: 100_000,
-};
 
 /// The address and the ledger of one group.
 #[derive(Clone, Copy, Debug)]
@@ -45,26 +37,17 @@ impl Site {
     }
 }
 
-pub(crate) struct World {
-    dice: ChaCha8Rng,
-    pub(crate) groups: Vec<Ledger>,
+pub(crate) struct Sites {
     pub(crate) sites: Vec<Site>,
     pub(crate) map: Option<Regions>,
-    index: u64,
-    pub(crate) now: u64,
 }
 
-impl World {
-    pub(crate) fn below(&mut self, bound: u64) -> u64 {
-        self.dice.next_u64() % bound
-    }
+pub(crate) type World = Bank<Sites>;
 
+impl World {
     /// Raises all groups to the level at which chains have intents and take several attempts.
-    pub(crate) fn with_intents(mut self) -> Self {
-        self.groups
-            .iter_mut()
-            .for_each(|group| group.raise(SAFE_RETRIES_LEVEL));
-        self
+    pub(crate) fn with_intents(self) -> Self {
+        self.at_level(SAFE_RETRIES_LEVEL)
     }
 
     pub(crate) fn has_intents(&self) -> bool {
@@ -77,66 +60,17 @@ impl World {
         deciders.map(|site| site.address).collect()
     }
 
-    /// Returns the index of the group with this address.
-    pub(crate) fn at(&self, address: u64) -> usize {
-        let mut sites = self.sites.iter();
-        let found = sites.position(|site| site.address == address);
-        found.expect("a group of this world")
-    }
-
     /// Delivers a request from the region `home` and returns the reply. A request to another region
     /// passes through that region's peering policy.
     pub(crate) fn ask_from(&mut self, home: u32, ask: &Ask) -> Vec<u8> {
         let Some(map) = self.map.clone() else {
             return self.ask(ask);
         };
-        let there = address::cluster(ask.group);
-        if there == home {
-            return self.ask(ask);
-        }
-        let region = |cluster| map.of_cluster(cluster).expect("a region of this world");
-        let border = Border {
-            regions: &map,
-            own: region(there),
-        };
-        let group = address::group(ask.group);
-        let verdicts = border.judge(region(home), group, ask.operation, &ask.body);
-        let verdicts = verdicts.expect("questions that pass a border");
-        let body = passed(&verdicts);
-        let answers = match body.is_empty() {
-            true => Vec::new(),
-            false => self.ask(&Ask { body, ..*ask }),
-        };
-        reply(&verdicts, &mut &answers[..], border.own.decides)
-    }
-
-    pub(crate) fn ask(&mut self, ask: &Ask) -> Vec<u8> {
-        self.now += self.dice.next_u64() % (SECOND / 50);
-        let at = self.at(ask.group);
-        let skew = at as u64 * 300_000_000;
-        let (group, mut reply) = (&mut self.groups[at], Vec::new());
-        if ask.operation == operation::GET_OPEN_TRANSACTIONS {
-            group.query(ask.operation, &ask.body, &mut reply);
-            return reply;
-        }
-        self.index += 1;
-        let command = Command {
-            index: Index(self.index),
-            time: self.now + skew,
-            operation: ask.operation,
-            payload: &ask.body,
-        };
-        group.apply(command, &mut reply);
-        reply
-    }
-
-    pub(crate) fn create(&mut self, group: u64, operation: u8, body: &[u8]) -> Vec<u8> {
-        let ask = Ask {
-            group,
-            operation,
-            body: body.to_vec(),
-        };
-        self.ask(&ask)
+        self.ask_across(
+            &map,
+            map.of_cluster(home).expect("a region of this world"),
+            ask,
+        )
     }
 
     pub(crate) fn found(seed: u64) -> Self {
@@ -185,24 +119,14 @@ impl World {
     }
 
     fn with(dice: ChaCha8Rng, sites: Vec<Site>, map: Option<Regions>) -> Self {
-        let ledger = |group| {
-            let mut ledger = Ledger::new(LIMITS).expect("sound limits");
-            ledger.assign_group(group, LANES_MAX);
-            ledger.raise(1);
-            ledger
-        };
-        let mut world = Self {
-            dice,
-            groups: (0..sites.len() as u64).map(ledger).collect(),
-            sites,
-            map,
-            index: 0,
-            now: 100 * SECOND,
-        };
+        let addresses = sites.iter().map(|site| site.address).collect();
+        let mut world = Self::empty(Sites { sites, map }, addresses, LANES_MAX).at_level(1);
+        (world.dice, world.now) = (dice, 100 * SECOND);
+        (world.request_ns, world.skew_ns) = (0..SECOND / 50, 300_000_000);
         for site in world.sites.clone() {
             if site.ledger == 0 {
                 let accounts = decisions::accounts(world.map.as_ref().expect("a map"));
-                world.create(
+                world.send(
                     site.address,
                     operation::CREATE_ACCOUNTS,
                     accounts.as_bytes(),
@@ -223,11 +147,11 @@ impl World {
                 ..Account::default()
             };
             let accounts: Vec<Account> = (1..=ACCOUNTS).map(account).collect();
-            world.create(group, operation::CREATE_ACCOUNTS, accounts.as_bytes());
+            world.send(group, operation::CREATE_ACCOUNTS, accounts.as_bytes());
             let funds: Vec<Transfer> = (2..=ACCOUNTS)
                 .map(|to| transfer(1_000 + to, (1, to), 100, site.ledger))
                 .collect();
-            world.create(group, operation::CREATE_TRANSFERS, funds.as_bytes());
+            world.send(group, operation::CREATE_TRANSFERS, funds.as_bytes());
         }
         world
     }
@@ -324,27 +248,7 @@ impl World {
         let id = number | u128::from(event) << 6 | u128::from(part) << 4;
         let to = if self.below(2) == 0 { 2 } else { 99 };
         let event = transfer(id, (1, to), 1, site.ledger);
-        self.create(site.address, operation::CREATE_TRANSFERS, event.as_bytes());
-    }
-
-    /// Replaces a group's ledger with one that is restored from its snapshot.
-    pub(crate) fn restart(&mut self, group: usize) {
-        let ledger = &mut self.groups[group];
-        let mut restored = Ledger::with_seed(LIMITS, 7).expect("sound limits");
-        restored.assign_group(group as u64, LANES_MAX);
-        assert!(ledger.begin_snapshot());
-        restored.begin_restore();
-        let mut last = false;
-        while !last {
-            let mut piece = Vec::new();
-            last = ledger.next_snapshot_piece(1_000, &mut piece);
-            restored.restore_piece(&piece).expect("its own snapshot");
-        }
-        restored.end_restore().expect("its own snapshot");
-        assert_eq!(restored.digest(), ledger.digest());
-        // Raise the level while chains are in progress, as an upgrade would.
-        restored.raise(LANES_LEVEL);
-        *ledger = restored;
+        self.send(site.address, operation::CREATE_TRANSFERS, event.as_bytes());
     }
 
     /// Runs one resolver round for a group. If `is_cut_off` is true, other regions do not respond.
@@ -356,16 +260,12 @@ impl World {
             patience_ns: map.patience_ns,
         });
         let (resolver, first) = Resolver::begin_at(address, self.now + SECOND, home, 0);
-        let mut resolver = resolver.asking_gates();
-        let mut asks = vec![first];
-        while !asks.is_empty() {
-            let answer = |ask: &Ask| match is_cut_off && address::cluster(ask.group) != cluster {
+        self.run_resolver(resolver.asking_gates(), first, |world, ask| {
+            match is_cut_off && address::cluster(ask.group) != cluster {
                 true => Vec::new(),
-                false => self.ask_from(cluster, ask),
-            };
-            let answers: Vec<Vec<u8>> = asks.iter().map(answer).collect();
-            asks = resolver.answered(&answers).expect("answers");
-        }
+                false => world.ask_from(cluster, ask),
+            }
+        });
     }
 }
 

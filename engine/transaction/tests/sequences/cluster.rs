@@ -3,8 +3,7 @@
 use ledger::account::Account;
 use ledger::change::{Change, ChangeEvent, ChangesFilter};
 use ledger::instruction::operation;
-use ledger::ledger::Ledger;
-use ledger::limits::{Limits, SAFE_RETRIES_LEVEL};
+use ledger::limits::SAFE_RETRIES_LEVEL;
 use ledger::status::CreateResult;
 use ledger::transfer::{Transfer, TransferFlags};
 use raft::ids::Index;
@@ -16,33 +15,14 @@ use transaction::sequence::{Member, Sequence};
 use transaction::{Ask, numbers};
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
-pub(crate) const LIMITS: Limits = Limits {
-    accounts_max: 1_000,
-    transfers_max: 1_000_000,
-    pendings_max: 20_000,
-    chapter_rows: 0,
-    unshelved_max: 1_000_000,
-};
+use crate::bank::Bank;
 
-pub(crate) struct Cluster {
-    pub(crate) groups: Vec<Ledger>,
-    pub(crate) now: u64,
-    index: u64,
-}
+pub(crate) type Cluster = Bank<()>;
 
 impl Cluster {
     pub(crate) fn new(groups: u64, accounts: &[Account]) -> Self {
-        let ledger = |group| {
-            let mut ledger = Ledger::new(LIMITS).expect("sound limits");
-            ledger.assign_group(group, groups);
-            ledger.raise(SAFE_RETRIES_LEVEL);
-            ledger
-        };
-        let mut cluster = Self {
-            groups: (0..groups).map(ledger).collect(),
-            now: 1_000_000_000_000,
-            index: 0,
-        };
+        let mut cluster =
+            Self::empty((), (0..groups).collect(), groups).at_level(SAFE_RETRIES_LEVEL);
         for account in accounts {
             let group = cluster.group_of(account.ledger.get());
             cluster.send(group, operation::CREATE_ACCOUNTS, account.as_bytes());
@@ -51,32 +31,12 @@ impl Cluster {
     }
 
     /// Raises all groups to the level from which waiting events get their turn in order.
-    pub(crate) fn with_lines(mut self) -> Self {
-        self.groups
-            .iter_mut()
-            .for_each(|ledger| ledger.raise(ORIGINS_LEVEL));
-        self
+    pub(crate) fn with_lines(self) -> Self {
+        self.at_level(ORIGINS_LEVEL)
     }
 
     pub(crate) fn group_of(&self, ledger: u32) -> u64 {
         u64::from(ledger) % self.groups.len() as u64
-    }
-
-    pub(crate) fn send(&mut self, group: u64, operation: u8, payload: &[u8]) -> Vec<u8> {
-        (self.index, self.now) = (self.index + 1, self.now + 50_000);
-        let command = Command {
-            index: Index(self.index),
-            time: self.now,
-            operation,
-            payload,
-        };
-        let mut reply = Vec::new();
-        self.groups[group as usize].apply(command, &mut reply);
-        reply
-    }
-
-    pub(crate) fn ask(&mut self, ask: &Ask) -> Vec<u8> {
-        self.send(ask.group, ask.operation, &ask.body)
     }
 
     /// Executes a batch in one group, and returns its results.
@@ -90,7 +50,7 @@ impl Cluster {
     pub(crate) fn write(&mut self, group: u64, operation: u8, payload: &[u8]) -> Option<Vec<u32>> {
         if self.groups[group as usize].is_held(operation, payload) {
             let command = Command {
-                index: Index(self.index),
+                index: Index(self.log.len() as u64),
                 time: self.now,
                 operation,
                 payload,
@@ -127,25 +87,8 @@ impl Cluster {
 
     /// Lets a group's resolver end the transactions that count as abandoned at this time.
     pub(crate) fn resolve_at(&mut self, group: u64, now: u64) {
-        let (mut resolver, first) = Resolver::begin(group, now);
-        let mut asks = vec![first];
-        while !asks.is_empty() {
-            let answers: Vec<Vec<u8>> = asks.iter().map(|ask| self.ask(ask)).collect();
-            asks = resolver.answered(&answers).expect("answers");
-        }
-    }
-
-    /// Replaces a group's ledger with one that is restored from its snapshot.
-    pub(crate) fn restart(&mut self, group: u64) {
-        let mut restored = Ledger::with_seed(LIMITS, self.now.into()).expect("sound limits");
-        restored.assign_group(group, self.groups.len() as u64);
-        let (ledger, mut piece) = (&mut self.groups[group as usize], Vec::new());
-        assert!(ledger.begin_snapshot());
-        while !ledger.next_snapshot_piece(1 << 20, &mut piece) {}
-        restored.begin_restore();
-        restored.restore_piece(&piece).expect("its own snapshot");
-        restored.end_restore().expect("its own snapshot");
-        *ledger = restored;
+        let (resolver, first) = Resolver::begin(group, now);
+        self.run_resolver(resolver, first, Self::ask);
     }
 
     /// Returns all changes of a group, without their timestamps.

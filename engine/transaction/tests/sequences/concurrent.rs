@@ -139,7 +139,7 @@ fn large_requests_end_with_whole_chains_although_they_collide_and_resolvers_inte
             is_busy[turn] = running[turn].step(&mut many);
             match dice.below(400) {
                 group @ 0..3 => many.resolve(group),
-                group @ 3..6 => many.restart(group - 3),
+                group @ 3..6 => many.restart(group as usize - 3),
                 _ => {}
             }
         }

@@ -5,8 +5,9 @@ use ledger::status::CreateTransferStatus as S;
 use ledger::transfer::{Transfer, TransferFlags as F};
 use raft::state_machine::StateMachine;
 
-use super::cluster::{Cluster, LIMITS};
+use super::cluster::Cluster;
 use super::{bank, pay, statuses};
+use crate::bank::LIMITS;
 use crate::carriers::{Mutant, plant};
 
 /// Runs a slow request beside the resolvers, and returns the number of its voided transactions.

@@ -1,0 +1,178 @@
+//! The bank of all tests: real ledgers in memory, to which requests are delivered one at a time.
+
+use std::ops::{Deref, DerefMut, Range};
+
+use ledger::ledger::Ledger;
+use ledger::limits::Limits;
+use ledger::operations::Operation;
+use raft::ids::Index;
+use raft::state_machine::{Command, StateMachine};
+use rand_chacha::ChaCha8Rng;
+use rand_core::{RngCore, SeedableRng};
+use transaction::border::{Border, passed, reply};
+use transaction::regions::{Region, Regions};
+use transaction::resolver::Resolver;
+use transaction::{Ask, address};
+
+pub(crate) const LIMITS: Limits = Limits {
+    accounts_max: 1_000,
+    transfers_max: 1_000_000,
+    pendings_max: 20_000,
+    chapter_rows: 0,
+    unshelved_max: 1_000_000,
+};
+
+/// A bank's groups. `S` is what one family of tests knows about them, such as their map.
+pub(crate) struct Bank<S> {
+    pub(crate) groups: Vec<Ledger>,
+    pub(crate) addresses: Vec<u64>,
+    pub(crate) now: u64,
+    /// The writes so far, each with its time and its group's index. Every prefix is a consistent cut.
+    pub(crate) log: Vec<(u64, usize, Ask)>,
+    pub(crate) dice: ChaCha8Rng,
+    /// The nanoseconds that a request takes.
+    pub(crate) request_ns: Range<u64>,
+    /// The nanoseconds by which each group's clock is ahead of the one before.
+    pub(crate) skew_ns: u64,
+    lanes: u64,
+    scenario: S,
+}
+
+impl<S> Bank<S> {
+    /// Creates empty groups at these addresses, which share this number of lanes of timestamps.
+    pub(crate) fn empty(scenario: S, addresses: Vec<u64>, lanes: u64) -> Self {
+        let mut bank = Self {
+            groups: Vec::new(),
+            addresses,
+            now: 1_000_000_000_000,
+            log: Vec::new(),
+            dice: ChaCha8Rng::seed_from_u64(0),
+            request_ns: 50_000..50_001,
+            skew_ns: 0,
+            lanes,
+            scenario,
+        };
+        bank.groups = Vec::from_iter((0..bank.addresses.len()).map(|at| bank.empty_ledger(at)));
+        bank
+    }
+
+    pub(crate) fn empty_ledger(&self, at: usize) -> Ledger {
+        let mut ledger = Ledger::with_seed(LIMITS, self.now.into()).expect("sound limits");
+        ledger.assign_group(at as u64 % self.lanes, self.lanes);
+        ledger
+    }
+
+    pub(crate) fn at_level(mut self, level: u8) -> Self {
+        self.groups.iter_mut().for_each(|group| group.raise(level));
+        self
+    }
+
+    pub(crate) fn below(&mut self, bound: u64) -> u64 {
+        self.dice.next_u64() % bound
+    }
+
+    /// Returns the index of the group with this address.
+    pub(crate) fn at(&self, address: u64) -> usize {
+        let found = self.addresses.iter().position(|one| *one == address);
+        found.expect("a group of this bank")
+    }
+
+    /// Delivers a request, and returns the reply.
+    pub(crate) fn ask(&mut self, ask: &Ask) -> Vec<u8> {
+        let Range { start, end } = self.request_ns;
+        let took = start + self.below(end - start);
+        self.now += took;
+        let at = self.at(ask.group);
+        self.apply(self.now + at as u64 * self.skew_ns, at, ask)
+    }
+
+    pub(crate) fn send(&mut self, group: u64, operation: u8, body: &[u8]) -> Vec<u8> {
+        let body = body.to_vec();
+        self.ask(&Ask {
+            group,
+            operation,
+            body,
+        })
+    }
+
+    pub(crate) fn apply(&mut self, time: u64, at: usize, ask: &Ask) -> Vec<u8> {
+        if Operation::find(ask.operation).is_some_and(|row| row.writes) {
+            self.log.push((time, at, ask.clone()));
+        }
+        let command = Command {
+            index: Index(self.log.len() as u64),
+            time,
+            operation: ask.operation,
+            payload: &ask.body,
+        };
+        let mut reply = Vec::new();
+        self.groups[at].apply(command, &mut reply);
+        reply
+    }
+
+    /// Delivers a request of the region `from`. Another region first applies its peering policy, and a
+    /// cluster that the map lacks gives no answer.
+    pub(crate) fn ask_across(&mut self, regions: &Regions, from: &Region, ask: &Ask) -> Vec<u8> {
+        let Some(own) = regions.of_cluster(address::cluster(ask.group)) else {
+            return Vec::new();
+        };
+        if own.name == from.name {
+            return self.ask(ask);
+        }
+        let group = address::group(ask.group);
+        let verdicts = Border { regions, own }.judge(from, group, ask.operation, &ask.body);
+        let verdicts = verdicts.expect("a valid request");
+        let answers = match passed(&verdicts) {
+            body if body.is_empty() => Vec::new(),
+            body => self.ask(&Ask { body, ..*ask }),
+        };
+        reply(&verdicts, &mut &answers[..], own.decides)
+    }
+
+    /// Runs a resolver from its first request to its end. `deliver` answers each request.
+    pub(crate) fn run_resolver(
+        &mut self,
+        mut resolver: Resolver,
+        first: Ask,
+        deliver: impl Fn(&mut Self, &Ask) -> Vec<u8>,
+    ) {
+        let mut asks = vec![first];
+        while !asks.is_empty() {
+            let answers = Vec::from_iter(asks.iter().map(|ask| deliver(self, ask)));
+            asks = resolver.answered(&answers).expect("valid answers");
+        }
+    }
+
+    /// Replaces a group's ledger with one that is restored from its snapshot.
+    pub(crate) fn restart(&mut self, at: usize) {
+        let (mut restored, ledger) = (self.empty_ledger(at), &mut self.groups[at]);
+        assert!(ledger.begin_snapshot());
+        restored.begin_restore();
+        let mut is_last = false;
+        while !is_last {
+            let mut piece = Vec::new();
+            is_last = ledger.next_snapshot_piece(1_000, &mut piece);
+            restored.restore_piece(&piece).expect("its own snapshot");
+        }
+        restored.end_restore().expect("its own snapshot");
+        assert_eq!(
+            (restored.digest(), restored.level()),
+            (ledger.digest(), ledger.level())
+        );
+        *ledger = restored;
+    }
+}
+
+impl<S> Deref for Bank<S> {
+    type Target = S;
+
+    fn deref(&self) -> &S {
+        &self.scenario
+    }
+}
+
+impl<S> DerefMut for Bank<S> {
+    fn deref_mut(&mut self) -> &mut S {
+        &mut self.scenario
+    }
+}
