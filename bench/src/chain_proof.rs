@@ -3,9 +3,9 @@
 //! Every replica must have either both transfers of a chain or neither, and no money may stay
 //! reserved.
 //!
-//! - Two-phase commit (`ledger::transaction`) stores each transfer of a chain as two rows: a
+//! - A group stores the transfer of a chain as it was sent. Below level 5 it stores two rows: a
 //!   reservation, and a posting transfer whose `pending_id` names that reservation. An aborted
-//!   chain leaves the reservation and a row that voids it.
+//!   chain there leaves the reservation and a row that voids it.
 
 use crate::across::Atomicity;
 use crate::chains::{ChainFate, ChainLog};
@@ -19,11 +19,10 @@ use crate::proof::Case;
 use crate::ticker::Ticker;
 use crate::verdict::Finding;
 use crate::workload::{BatchKey, CHAIN_EVENTS, ID_SIZE, Move};
-use ledger::audit::Audit;
-use ledger::instruction::operation::{AUDIT, LOOKUP_TRANSFERS};
-use ledger::transaction::number;
+use ledger::instruction::operation::{GET_OPEN_TRANSACTIONS, LOOKUP_TRANSFERS};
+use ledger::transaction::{OpenFilter, number};
 use ledger::transfer::{Transfer, TransferFlags};
-use zerocopy::FromBytes;
+use zerocopy::IntoBytes;
 
 /// The interval at which replicas are polled until abandoned chains are resolved, in nanoseconds.
 const POLL_NS: u64 = 50_000_000;
@@ -122,7 +121,7 @@ impl Inquiry<'_> {
             };
             sums.moves(part.moved);
             tally.held[part.chain] |= 1 << part.event;
-            if !self.is_chained(group, part, row) || found[1].is_none() {
+            if !self.is_chained(group, part, row, found[1]) {
                 tally.altered += 1;
                 let id = format!("{:032x}", part.id);
                 tally.find(Finding::Altered { node, group, id });
@@ -132,14 +131,24 @@ impl Inquiry<'_> {
     }
 
     /// Returns whether a stored row has the fields that this transfer of a chain must have.
-    fn is_chained(&self, group: u32, part: &Part, row: &Transfer) -> bool {
+    fn is_chained(
+        &self,
+        group: u32,
+        part: &Part,
+        row: &Transfer,
+        reservation: Option<&Transfer>,
+    ) -> bool {
         let plain = Transfer {
             pending_id: 0.into(),
             flags: 0.into(),
             ..*row
         };
-        row.pending_id.get() == part.number | RESERVATION
-            && row.flags() == TransferFlags::POST_PENDING_TRANSFER
+        let expected = match reservation {
+            Some(reservation) => (reservation.id.get(), TransferFlags::POST_PENDING_TRANSFER),
+            None if part.event + 1 < CHAIN_EVENTS => (0, TransferFlags::LINKED),
+            None => (0, TransferFlags::NONE),
+        };
+        (row.pending_id.get(), row.flags()) == expected
             && self
                 .workload
                 .is_stored_as(group, part.moved, &zerocopy::transmute!(plain))
@@ -206,14 +215,21 @@ pub(crate) fn await_ends(
     Ok(())
 }
 
-/// Returns whether any group on any replica still has an open reservation.
+/// Returns whether any group on any replica still has an open transaction.
 fn are_reserved(case: &Case) -> Result<bool, BenchError> {
+    let filter = OpenFilter {
+        before: u64::MAX.into(),
+        limit: 1.into(),
+        ..OpenFilter::default()
+    };
+    let (bytes, fill) = (size_of_val(&filter), |body: &mut [u8]| {
+        body.copy_from_slice(filter.as_bytes())
+    });
     for node in 0..case.target.nodes.len() {
         for group in 0..case.target.groups {
             let core = case.target.core_of(group);
             let mut control = Control::connect(case.target, node, core)?;
-            let answer = ask(&mut control, group, AUDIT, 0, |_| {})?;
-            if Audit::read_from_bytes(answer).is_ok_and(|audit| audit.pendings_open.get() > 0) {
+            if !ask(&mut control, group, GET_OPEN_TRANSACTIONS, bytes, fill)?.is_empty() {
                 return Ok(true);
             }
         }

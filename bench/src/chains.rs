@@ -1,8 +1,9 @@
 //! The cross-group transactions of a load thread, each a chain of two linked transfers in two
 //! groups.
 //!
-//! - The load thread coordinates the two-phase commit itself, as a client does, with the rules of
-//!   [`transaction`]. Each sub-request goes to the leader of its group.
+//! - The load thread coordinates the two-phase commit itself, with the coordinator that a gateway
+//!   runs. Each sub-request goes to the leader of its group.
+//! - A cluster below level 5 rejects intents, and then gets reservations, as it does from a gateway.
 //! - A chain occupies one slot in a session's window until it has ended.
 
 use crate::carrier::{Readiness, Shared};
@@ -17,10 +18,12 @@ use mio::Token;
 use net::request::{Consistency, ReplyHead, RequestHead, Status};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
+use transaction::ChainCoordinator;
 use transaction::carrier::{Carrier, Chain};
+use transaction::sequence::Sequence;
 
-/// The time to wait before a chain is retried at a group that was busy, in nanoseconds.
-const PAUSE_NS: u64 = 2_000_000;
+/// The reply to a sub-request, or the status with which its group rejected it.
+type Reply = Result<Vec<u8>, Status>;
 
 /// The outcome of a chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,17 +72,19 @@ pub(crate) struct Chains {
     waiting: BinaryHeap<Reverse<(u64, u32)>>,
     /// The highest timestamp in any reply so far. New chains are ordered after it.
     after: u64,
+    /// False once the cluster has rejected intents.
+    has_intents: bool,
     log: ChainLog,
     ended: Vec<Place>,
 }
 
 /// A chain in progress.
 struct Running {
-    carrier: Carrier,
+    coordinator: ChainCoordinator,
     place: Place,
     departure: Departure,
     /// The replies to the current round of sub-requests, in the order of those sub-requests.
-    answers: Vec<Option<Vec<u8>>>,
+    answers: Vec<Option<Reply>>,
 }
 
 /// The sub-requests to one group.
@@ -87,13 +92,13 @@ struct Questions {
     group: u32,
     next: u32,
     open: BTreeMap<u32, Question>,
-    /// New replies: the chain's sequence number, the index of the sub-request within its round, and
-    /// the reply's body, which is `None` if the group rejected the sub-request.
-    answered: Vec<(u32, usize, Option<Vec<u8>>)>,
+    /// New replies, each after the chain's sequence number and the sub-request's index in its round.
+    answered: Vec<(u32, usize, Reply)>,
 }
 
 struct Question {
-    chain: u32,
+    /// The chain that waits for the reply. Nobody waits for that to a notification.
+    chain: Option<u32>,
     place: usize,
     operation: u8,
     body: Vec<u8>,
@@ -127,6 +132,7 @@ impl Chains {
             running: BTreeMap::new(),
             waiting: BinaryHeap::new(),
             after: 0,
+            has_intents: true,
             log: ChainLog {
                 stream,
                 fates: Vec::new(),
@@ -166,16 +172,9 @@ impl Chains {
     pub(crate) fn begin(&mut self, place: Place, departure: Departure, shared: &mut Shared) {
         let sequence = u32::try_from(self.log.fates.len()).expect("as with batches");
         self.log.fates.push(ChainFate::InDoubt);
-        let stream = self.log.stream;
-        let key = BatchKey { stream, sequence };
-        let chain = Chain {
-            number: number(shared.target.cluster, u32::from(stream) + 1, sequence, 0),
-            events: shared.workload.chain_transfers(key).to_vec(),
-            across: None,
-        };
         shared.tally.departs(departure, shared.clock.now());
         let running = Running {
-            carrier: Carrier::new(vec![chain], self.after),
+            coordinator: self.coordinator(sequence, shared),
             place,
             departure,
             answers: Vec::new(),
@@ -184,31 +183,52 @@ impl Chains {
         self.ask(sequence, shared);
     }
 
+    fn coordinator(&self, sequence: u32, shared: &Shared) -> ChainCoordinator {
+        let stream = self.log.stream;
+        let chain = Chain {
+            number: number(shared.target.cluster, u32::from(stream) + 1, sequence, 0),
+            events: shared
+                .workload
+                .chain_transfers(BatchKey { stream, sequence })
+                .to_vec(),
+            across: None,
+        };
+        match self.has_intents {
+            true => ChainCoordinator::Intents(Box::new(Sequence::new(
+                vec![chain.into()],
+                self.after,
+                &[],
+            ))),
+            false => ChainCoordinator::Reservations(Carrier::new(vec![chain], self.after)),
+        }
+    }
+
     /// Queues the next round of sub-requests of a chain. If there are none, the chain has ended.
     fn ask(&mut self, sequence: u32, shared: &mut Shared) {
         let running = self.running.get_mut(&sequence).expect("it has not ended");
-        let asks = running.carrier.asks();
-        running.answers = vec![None; asks.len()];
-        for (place, ask) in asks.iter().enumerate() {
+        let (asks, news) = running.coordinator.next_round();
+        let count = asks.len();
+        running.answers = vec![None; count];
+        for (place, ask) in asks.into_iter().chain(news).enumerate() {
             let (line, questions) = &mut self.lines[ask.group as usize];
             let question = Question {
-                chain: sequence,
+                chain: (place < count).then_some(sequence),
                 place,
                 operation: ask.operation,
-                body: ask.body.clone(),
+                body: ask.body,
             };
             questions.open.insert(questions.next, question);
             line.send(questions.next);
             questions.next = questions.next.wrapping_add(1);
         }
-        if asks.is_empty() {
+        if count == 0 {
             self.end(sequence, shared);
         }
     }
 
     fn end(&mut self, sequence: u32, shared: &mut Shared) {
         let ended = self.running.remove(&sequence).expect("it has not ended");
-        let (now, results) = (shared.clock.now(), ended.carrier.results());
+        let (now, results) = (shared.clock.now(), ended.coordinator.results());
         let created = CreateTransferStatus::Created.number();
         let statuses = results.iter().flatten().map(|result| result.status.get());
         let refused: Vec<u32> = statuses.filter(|&status| status != created).collect();
@@ -270,33 +290,53 @@ impl Chains {
         &mut self,
         sequence: u32,
         place: usize,
-        answer: Option<Vec<u8>>,
+        answer: Reply,
         now: u64,
         shared: &mut Shared,
     ) -> Result<(), ProtocolFault> {
-        let Some(running) = self.running.get_mut(&sequence) else {
-            return Ok(());
-        };
-        let Some(answer) = answer else {
-            // The client abandons the chain. It stays in doubt, and the nodes' resolver ends it.
-            let given_up = self.running.remove(&sequence).expect("found above");
-            self.ended.push(given_up.place);
-            return Ok(());
-        };
+        let running = self
+            .running
+            .get_mut(&sequence)
+            .expect("it waits for its round");
         running.answers[place] = Some(answer);
         if running.answers.iter().any(Option::is_none) {
             return Ok(());
         }
-        let answers: Vec<Vec<u8>> = running.answers.drain(..).flatten().collect();
-        let taken = running.carrier.answered(&answers);
-        taken.map_err(|_| ProtocolFault::Head)?;
-        self.after = self.after.max(running.carrier.after());
-        if running.carrier.has_to_wait() {
-            self.waiting.push(Reverse((now + PAUSE_NS, sequence)));
+        let answers: Result<Vec<_>, _> = running.answers.drain(..).flatten().collect();
+        let answers = match answers {
+            Ok(answers) => answers,
+            Err(status) => {
+                self.rejected(sequence, status, shared);
+                return Ok(());
+            }
+        };
+        let taken = running.coordinator.answered(&answers);
+        let (pause_ns, after) = taken.map_err(|_| ProtocolFault::Head)?;
+        self.after = self.after.max(after);
+        if pause_ns > 0 {
+            self.waiting.push(Reverse((now + pause_ns, sequence)));
         } else {
             self.ask(sequence, shared);
         }
         Ok(())
+    }
+
+    /// Starts a chain again with reservations if its groups know no intents. Any other rejection
+    /// abandons the chain, which stays in doubt until the nodes' resolver ends it.
+    fn rejected(&mut self, sequence: u32, status: Status, shared: &mut Shared) {
+        let mut running = self.running.remove(&sequence).expect("it has not ended");
+        let has_intents = matches!(running.coordinator, ChainCoordinator::Intents(_));
+        if has_intents && status == Status::UnknownOperation {
+            self.has_intents = false;
+            running.coordinator = self.coordinator(sequence, shared);
+            self.running.insert(sequence, running);
+            return self.ask(sequence, shared);
+        }
+        let now = shared.clock.now();
+        shared
+            .tally
+            .refuses_request(status as u8, CHAIN_EVENTS as u64, now);
+        self.ended.push(running.place);
     }
 
     /// Returns the time at which `pump` must be called next.
@@ -340,19 +380,15 @@ impl Requests for Questions {
         number: u32,
         reply: &ReplyHead,
         records: &[u8],
-        shared: &mut Shared,
+        _: &mut Shared,
     ) -> Result<(), ProtocolFault> {
         let question = self.open.remove(&number).expect("it is open");
-        let is_heard = reply.status == Status::Ok;
-        if !is_heard {
-            let now = shared.clock.now();
-            let status = reply.status as u8;
-            shared
-                .tally
-                .refuses_request(status, CHAIN_EVENTS as u64, now);
-        }
-        let answer = is_heard.then(|| records.to_vec());
-        self.answered.push((question.chain, question.place, answer));
+        let answer = match reply.status {
+            Status::Ok => Ok(records.to_vec()),
+            status => Err(status),
+        };
+        self.answered
+            .extend(question.chain.map(|chain| (chain, question.place, answer)));
         Ok(())
     }
 }

@@ -78,6 +78,8 @@ pub(crate) enum Fault {
     Unasked,
     /// One transfer of a chain over two groups is acknowledged and not stored.
     HalfChain,
+    /// The replicas are below level 5.
+    NoIntents,
 }
 
 #[derive(Default)]
@@ -347,6 +349,9 @@ impl State {
                 return Answer::Reply(Status::NotLeader, Vec::new());
             }
             _ => {}
+        }
+        if self.rejects(request.operation, bulk) {
+            return Answer::Reply(Status::UnknownOperation, Vec::new());
         }
         if matches!(request.operation, RESERVE | RESOLVE) {
             let answers = self.transact(group, request.operation, bulk);

@@ -1,4 +1,4 @@
-//! The fake replicas' two-phase commit of cross-group chains, which reserves and then posts.
+//! The fake replicas' two-phase commit of cross-group chains, with intents or with reservations.
 
 use crate::fake::{Fault, Group, State};
 use ledger::instruction::operation::RESERVE;
@@ -7,6 +7,15 @@ use ledger::transfer::{Transfer, TransferFlags};
 use zerocopy::{FromBytes, IntoBytes};
 
 impl State {
+    /// Returns whether a request asks for an intent that the replicas do not know.
+    pub(super) fn rejects(&self, operation: u8, body: &[u8]) -> bool {
+        let head = Reserve::read_from_prefix(body)
+            .ok()
+            .filter(|_| operation == RESERVE);
+        self.fault == Fault::NoIntents
+            && head.is_some_and(|(head, _)| head.context().fingerprint != 0)
+    }
+
     /// Executes one or more reserve or resolve requests in a group, and returns the reply's body.
     pub(super) fn transact(&mut self, group: usize, operation: u8, mut body: &[u8]) -> Vec<u8> {
         let mut answers = Vec::new();
@@ -44,7 +53,9 @@ impl State {
                 flags: TransferFlags::PENDING.0.into(),
                 ..event
             };
-            if replica[group].reserved.insert(number, event).is_none() {
+            if replica[group].reserved.insert(number, event).is_none()
+                && self.fault == Fault::NoIntents
+            {
                 replica[group].store(held.as_bytes().to_vec());
             }
         }
@@ -61,6 +72,11 @@ impl State {
                 pending_id: (number | 1 << 4).into(),
                 flags: TransferFlags::POST_PENDING_TRANSFER.0.into(),
                 ..event
+            };
+            let post = if self.fault == Fault::NoIntents {
+                post
+            } else {
+                event
             };
             let is_new = !replica[group].transfers.contains_key(&event.id.get());
             if is_new && !forgets {
