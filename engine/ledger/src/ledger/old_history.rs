@@ -122,7 +122,7 @@ impl Ledger {
         };
         let is_crowded = table.attached() >= end + VOLUMES_ABOVE_MAX * self.volume_rows();
         // A new leader that has not applied the rows below the horizon cannot judge their outcomes.
-        if is_crowded && super::demands(&request).1 || table.len() < end {
+        if is_crowded && super::demands(&request, &self.books.features).1 || table.len() < end {
             return Recall::Busy;
         }
         let search = progress
