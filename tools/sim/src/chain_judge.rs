@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use ledger::change::{ChangeEvent, ChangeEventsFilter};
 use ledger::instruction::operation;
 use ledger::ledger::Ledger;
-use ledger::limits::LANES_LEVEL;
 use ledger::transaction::Reserve;
 use ledger::transfer::Transfer;
 use raft::ids::Index;
+use raft::levels::Features;
 use raft::state_machine::{Command, StateMachine};
 use transaction::resolver::{PATIENCE_NS, Resolver};
 use transaction::{Ask, border};
@@ -104,10 +104,12 @@ fn timestamps_differ(
     history: &BTreeMap<Scope, BTreeMap<u64, Applied>>,
 ) -> Result<(), Broken> {
     let all = history.values().flat_map(BTreeMap::values);
-    let earlier = all.filter(|applied| applied.level < LANES_LEVEL);
+    let earlier = all.filter(|applied| !Features::of(applied.level).lanes);
     let since = earlier.map(|applied| applied.time + AHEAD_NS).max();
     let (mut seen, mut reply) = (BTreeSet::new(), Vec::new());
-    let keep_lanes = books.iter().filter(|(_, one)| one.level() >= LANES_LEVEL);
+    let keep_lanes = books
+        .iter()
+        .filter(|(_, one)| Features::of(one.level()).lanes);
     for (&scope, ledger) in keep_lanes {
         let mut filter = ChangeEventsFilter::new_zeroed();
         (filter.timestamp_min, filter.limit) = (since.unwrap_or(0).into(), u32::MAX.into());
