@@ -6,6 +6,16 @@
 //!              (a read, group 0)     (a read, all groups)
 //! ```
 //!
+//! ```text
+//! requests          the table of client requests, each a `client_request` that decides its next step
+//! client_sessions   the cache of sessions, client affinity and keep-alives
+//! reads, claims     the memory and the windows of reads, and which gateway executes each
+//! sub_requests      retries and timeouts; its `routing` chooses the nodes
+//! replies, notes    the messages to clients, and the lines for the log
+//! ```
+//!
+//! Each of these parts owns its state. `phases` and `answers` connect them.
+//!
 //! - The coordinator is sans-IO: it takes messages and answers, returns effects, and gets the time
 //!   as an argument.
 //! - A sub-request is retried until it is answered. Retries are safe, because a group executes a
@@ -15,9 +25,11 @@
 //! - Each thread of a gateway and each ledger client has one coordinator, and so has each
 //!   background service.
 
+mod answers;
 pub(crate) mod calls;
 mod claims;
 mod client_request;
+mod client_sessions;
 mod closing;
 mod crossing;
 mod founding;
@@ -25,11 +37,14 @@ pub mod fuzz;
 mod joining;
 mod lookups;
 pub(crate) mod notes;
+mod phases;
 mod plan;
 mod presence;
-mod readers;
 mod reads;
+mod replies;
+mod requests;
 pub(crate) mod roster;
+mod routing;
 mod stale_reads;
 #[cfg(test)]
 mod strangers;
@@ -37,34 +52,32 @@ mod sub_requests;
 mod ways;
 pub(crate) mod withdrawal;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use net::request::RequestHead;
 use net::tigerbeetle::Release;
-use net::tigerbeetle::message::{Envelope, Message, Pong, Reason, Request};
+use net::tigerbeetle::message::{Envelope, Eviction, Message, Pong, Reason, Request};
 use net::tigerbeetle::older::Older;
 use net::tigerbeetle::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS, REGISTER};
 use net::tigerbeetle::reader::Frame;
 use raft::caller::Caller;
 use raft::ids::Time;
-use rustc_hash::FxHashMap;
 use transaction::regions::Regions;
 use transaction::routes::Routes;
 
-use crate::config::{Layout, cluster_number};
-use crate::service::gateway::coordinator::claims::Claim;
-use crate::service::gateway::coordinator::client_request::{
-    ClientRequest, SubRequest, SubRequestState,
-};
-use crate::service::gateway::coordinator::joining::Joining;
-use crate::service::gateway::coordinator::notes::Note;
-use crate::service::gateway::coordinator::presence::Presence;
+use crate::config::{Layout, NodeAddress, cluster_number};
+use crate::service::gateway::coordinator::claims::ReadClaims;
+use crate::service::gateway::coordinator::client_request::ClientRequest;
+use crate::service::gateway::coordinator::client_sessions::{ClientSessions, Known};
+use crate::service::gateway::coordinator::notes::{Note, Notes};
 use crate::service::gateway::coordinator::reads::Reads;
-use crate::service::gateway::coordinator::roster::{Found, Roster};
+use crate::service::gateway::coordinator::replies::Replies;
+use crate::service::gateway::coordinator::requests::Requests;
+use crate::service::gateway::coordinator::roster::Found;
+use crate::service::gateway::coordinator::routing::Routing;
 use crate::service::gateway::coordinator::stale_reads::StaleReads;
-use crate::service::gateway::coordinator::ways::Ways;
+use crate::service::gateway::coordinator::sub_requests::{CALL, SubRequests};
 use crate::service::gateway::coordinator::withdrawal::WITHOUT_SESSION;
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::origins::Origin;
@@ -72,7 +85,6 @@ use crate::service::gateway::registrations::Registrations;
 use crate::service::gateway::shapes::shape_of;
 use crate::service::gateway::{limits, once};
 use crate::service::region::abroad::Abroad;
-use crate::telemetry::notices::Severity;
 
 /// The time in a ping with which a ledger client asks whether its read is in progress. TigerBeetle's
 /// clients send a reading of their clock, which never gets that far.
@@ -120,115 +132,20 @@ pub enum Effect {
     Close(ClientConnectionId),
 }
 
-/// The cached state of a client's session.
-#[derive(Clone, Copy, Debug)]
-struct Known {
-    session: u32,
-    /// The origin from which the session was registered, according to group 0.
-    origin: Origin,
-    release: Release,
-    checked_at: Time,
-    /// The number of the newest request that this coordinator has seen in the session.
-    number: u32,
-    /// The format level of group 0, if the answering node reported it. Older versions do not.
-    level: Option<u32>,
-}
-
-/// The amounts that count against a connection's limits.
-#[derive(Debug, Default)]
-struct Usage {
-    requests: usize,
-    registrations: u32,
-    /// The number of its requests without a session, and their bytes.
-    sessionless: usize,
-    sessionless_bytes: usize,
-}
-
-impl Usage {
-    const fn has_room_for(&self, request: &Request, bytes: usize) -> bool {
-        if request.parent == WITHOUT_SESSION {
-            return self.sessionless < limits::SESSIONLESS_MAX
-                && self.sessionless_bytes + bytes <= limits::SESSIONLESS_BYTES_MAX;
-        }
-        self.requests < limits::REQUESTS_PER_CONNECTION
-            && (request.operation != REGISTER
-                || self.registrations < limits::REGISTERS_PER_CONNECTION)
-    }
-
-    fn add(&mut self, request: &Request, bytes: usize) {
-        self.registrations += u32::from(request.operation == REGISTER);
-        match request.parent {
-            WITHOUT_SESSION => {
-                (self.sessionless, self.sessionless_bytes) =
-                    (self.sessionless + 1, self.sessionless_bytes + bytes);
-            }
-            _ => self.requests += 1,
-        }
-    }
-
-    const fn remove(&mut self, request: &Request, bytes: usize) {
-        match request.parent {
-            WITHOUT_SESSION => {
-                self.sessionless = self.sessionless.saturating_sub(1);
-                self.sessionless_bytes = self.sessionless_bytes.saturating_sub(bytes);
-            }
-            _ => self.requests = self.requests.saturating_sub(1),
-        }
-    }
-}
-
 /// The request coordinator of a gateway or of a ledger client.
 #[derive(Debug)]
 pub struct Coordinator {
-    layout: Layout,
-    /// The cluster number as each connection sends it. It may be wider than Quorate's 64 bits, so
-    /// several numbers stand for this cluster, and each client accepts only its own.
-    clusters: FxHashMap<ClientConnectionId, u128>,
-    /// The index of the gateway's node in the layout, or `None` in a ledger client.
-    place: Option<usize>,
-    counters: Arc<Counters>,
-    in_flight: FxHashMap<u64, ClientRequest>,
-    sub_requests: FxHashMap<u64, SubRequest>,
-    /// The ids of sub-requests that wait to be sent, ordered by their due time.
-    due: BTreeSet<(Time, u64)>,
-    /// Maps each client's id to the key of its current request in `in_flight`.
-    under_way: FxHashMap<u128, u64>,
-    per_connection: FxHashMap<ClientConnectionId, Usage>,
-    registrations: Arc<Registrations>,
-    /// This coordinator's parts of the gauges of open requests and of their bytes.
-    gauged: (u64, u64),
-    known: FxHashMap<u128, Known>,
-    ways: Ways,
-    presence: Presence,
+    pub(super) requests: Requests,
+    sessions: ClientSessions,
     reads: Reads,
-    stale_reads: Option<StaleReads>,
-    /// The newest claim of each client, until it has lapsed.
-    claims: FxHashMap<u128, Claim>,
-    /// The clients whose session ended before any part of their request was executed.
-    untouched: Vec<u128>,
-    joining: Joining,
+    claims: ReadClaims,
+    stale_reads: StaleReads,
+    sub_requests: SubRequests,
+    replies: Replies,
+    pub(super) notes: Notes,
     /// The calls that have ended, and that their service has not taken yet.
     outcomes: Vec<(u64, calls::Outcome)>,
-    /// Lines for the log, with the connections that they are about.
-    notes: Vec<(ClientConnectionId, Note)>,
-    /// The routing state for remote regions, if the cluster is one of several.
-    abroad: Option<Abroad>,
-    /// Maps each group to the node index of its last known leader.
-    leaders: FxHashMap<u64, usize>,
-    roster: Roster,
-    view: u32,
-    /// The newest term of group 0.
-    term: u64,
-    bytes: usize,
-    next: u64,
-    looked_at: Option<Time>,
-    is_looking: bool,
-    /// The wall-clock time in nanoseconds since the Unix epoch. It is used for replies whose
-    /// answers carry no timestamp.
-    wall: u64,
-    /// The caller of the next client request, and whether any request has had one.
-    next_caller: Option<Caller>,
-    has_callers: bool,
+    counters: Arc<Counters>,
 }
 
 impl Coordinator {
@@ -246,140 +163,110 @@ impl Coordinator {
         Self::at(layout, None, counters)
     }
 
-    fn at(layout: Layout, place: Option<usize>, counters: Arc<Counters>) -> Self {
+    fn at(layout: Layout, own: Option<usize>, counters: Arc<Counters>) -> Self {
         Self {
-            clusters: FxHashMap::default(),
-            roster: Roster::new(&layout, place),
-            layout,
-            place,
-            counters,
-            in_flight: FxHashMap::default(),
-            sub_requests: FxHashMap::default(),
-            due: BTreeSet::new(),
-            under_way: FxHashMap::default(),
-            per_connection: FxHashMap::default(),
-            registrations: Arc::default(),
-            gauged: (0, 0),
-            known: FxHashMap::default(),
-            ways: Ways::default(),
-            presence: Presence::default(),
+            requests: Requests::default(),
+            sessions: ClientSessions::default(),
             reads: Reads::default(),
-            stale_reads: None,
-            claims: FxHashMap::default(),
-            untouched: Vec::new(),
-            joining: Joining::default(),
+            claims: ReadClaims::default(),
+            stale_reads: StaleReads::default(),
+            sub_requests: SubRequests::new(Routing::new(layout, own), Arc::clone(&counters)),
+            replies: Replies::default(),
+            notes: Notes::default(),
             outcomes: Vec::new(),
-            notes: Vec::new(),
-            abroad: None,
-            leaders: FxHashMap::default(),
-            view: 0,
-            term: 0,
-            bytes: 0,
-            next: 0,
-            looked_at: None,
-            is_looking: false,
-            wall: 1,
-            next_caller: None,
-            has_callers: false,
+            counters,
         }
     }
 
-    /// Makes this the coordinator of one of several threads, which share their `registrations`.
+    /// Makes this the coordinator of one of a gateway's threads, which share their `registrations` and their
+    /// routes to other regions.
     #[must_use]
-    pub(crate) fn sharing(mut self, registrations: Arc<Registrations>) -> Self {
-        self.registrations = registrations;
+    pub(crate) fn sharing(
+        mut self,
+        registrations: Arc<Registrations>,
+        remote: Option<Abroad>,
+    ) -> Self {
+        self.sessions.registrations = registrations;
+        self.sub_requests.routing.remote = remote;
+        self
+    }
+
+    /// Lets a gateway's reads miss the writes of other clients from the last `bound_ms` milliseconds.
+    #[must_use]
+    pub fn with_stale_reads(mut self, bound_ms: Option<u32>) -> Self {
+        self.stale_reads.bound_ms = bound_ms;
         self
     }
 
     /// Sends the keep-alives that the registrations at any thread of the gateway have made necessary.
     pub(crate) fn follow_registrations(&mut self, now: Time, out: &mut Vec<Effect>) {
-        if self.presence.follow(self.registrations.total()) {
-            self.send_keep_alives(now, out);
-        }
-    }
-
-    /// Allows chains to other regions.
-    #[must_use]
-    pub(crate) fn reaching(mut self, abroad: Option<Abroad>) -> Self {
-        self.abroad = abroad;
-        self
+        (self.sessions).send_keep_alives(&mut self.sub_requests, now, out);
     }
 
     /// Allows chains to the other regions of a map, if the map contains this cluster. Node indexes
     /// beyond the layout's nodes then refer to the peering ports of the other regions, in the order
     /// of the map. The caller must call [`Self::give_up`] as often as [`Self::sweep`].
     #[must_use]
-    pub fn in_region(self, map: &Arc<Regions>) -> Self {
-        let own = map
-            .all
-            .iter()
-            .position(|own| own.cluster == self.layout.cluster);
-        let abroad = own.map(|own| Abroad::of_map(Arc::clone(map), own, &self.layout));
-        self.reaching(abroad)
+    pub fn in_region(mut self, map: &Arc<Regions>) -> Self {
+        let Routing { layout, remote, .. } = &mut self.sub_requests.routing;
+        let own = map.all.iter().position(|own| own.cluster == layout.cluster);
+        *remote = own.map(|own| Abroad::of_map(Arc::clone(map), own, layout));
+        self
     }
 
     /// Replaces the map of [`Self::in_region`] by one that [does no harm](Regions::check_change), and sets
     /// the routes. The peering ports that no earlier map had get the next node indexes. A request in flight
     /// goes on with the new map, as it would if its client repeated it at another gateway.
     pub fn change_map(&mut self, map: &Arc<Regions>, routes: Routes) {
-        if let Some(abroad) = &mut self.abroad {
+        if let Some(abroad) = &mut self.sub_requests.routing.remote {
             abroad.change(Arc::clone(map), None, routes);
         }
     }
 
     /// Takes the node's present map and routes, and returns the routing state if they have changed.
     pub(crate) fn take_new_map(&mut self) -> Option<&Abroad> {
-        let abroad = self.abroad.as_mut()?;
+        let abroad = self.sub_requests.routing.remote.as_mut()?;
         abroad.refresh().then_some(abroad)
-    }
-
-    /// Writes a warning to the node's log. Lines of the same `kind` share one rate limit.
-    pub(crate) fn say(&self, kind: &'static str, text: String) {
-        self.counters.say(Severity::Warning, kind, 0, text);
     }
 
     /// Says from whom the messages and requests come that the coordinator gets from now on.
     pub const fn act_for(&mut self, caller: Option<Caller>) {
-        self.has_callers |= caller.is_some();
-        self.next_caller = caller;
+        self.requests.has_callers |= caller.is_some();
+        self.requests.next_caller = caller;
     }
 
     /// Returns the caller whose name must accompany the [`Effect::Ask`] with this id in its head.
     #[must_use]
     pub fn caller_of(&self, id: u64) -> Option<Caller> {
-        self.has_callers.then_some(())?;
-        if let Some(caller) = self.joining.caller_of(id) {
+        self.requests.has_callers.then_some(())?;
+        if let Some(caller) = self.sub_requests.joining.caller_of(id) {
             return caller;
         }
-        let in_flight = self.sub_requests.get(&id)?.in_flight;
-        match self.in_flight.get(&in_flight) {
-            Some(request) => request.caller,
-            // The coordinator renews the intents of all its callers in its own name.
-            None => Some(Caller::RESOLVER),
-        }
+        (self.requests).caller_of(self.sub_requests.all.get(&id)?.in_flight)
     }
 
     /// Sets the wall-clock time, in nanoseconds since the Unix epoch.
     pub fn wall_is(&mut self, wall: u64) {
-        self.wall = wall.max(1);
+        self.replies.wall = wall;
     }
 
     /// Returns the nodes that have joined or moved since the last call. The caller must pass them
     /// to its connections before it performs any effects.
     pub(crate) fn take_found(&mut self) -> Vec<Found> {
-        std::mem::take(&mut self.roster.found)
+        std::mem::take(&mut self.sub_requests.routing.roster.found)
+    }
+
+    /// Notes that a client's search has found a node. The caller must then call `take_found`.
+    pub(crate) fn node_found(&mut self, node: &NodeAddress) {
+        self.sub_requests.routing.roster.node_found(node);
     }
 
     /// Periodically requests the cluster's list of nodes while requests are in flight. A caller
     /// that uses this must also call `take_found`.
     pub(crate) fn follow_nodes(&mut self, now: Time, out: &mut Vec<Effect>) {
-        if !self.is_idle()
-            || self
-                .sub_requests
-                .values()
-                .any(|one| one.in_flight == calls::CALL)
-        {
-            out.extend(self.roster.question(now));
+        let mut sub_requests = self.sub_requests.all.values();
+        if !self.requests.is_empty() || sub_requests.any(|one| one.in_flight == CALL) {
+            out.extend(self.sub_requests.routing.roster.question(now));
         }
     }
 
@@ -387,22 +274,54 @@ impl Coordinator {
     /// read.
     #[must_use]
     pub fn has_room(&self) -> bool {
-        self.bytes < limits::REQUEST_BYTES_MAX
-    }
-
-    /// Returns true if no client request is in flight.
-    #[must_use]
-    pub(crate) fn is_idle(&self) -> bool {
-        self.in_flight.is_empty()
+        self.requests.bytes < limits::REQUEST_BYTES_MAX
     }
 
     /// Returns the time at which `tick` next has a sub-request to send.
     #[must_use]
     pub fn next_due(&self) -> Option<Time> {
-        match self.reads.is_due() || !self.joining.unsent.is_empty() {
+        match self.reads.has_ended {
             true => Some(Time(0)),
-            false => self.due.first().map(|(due, _)| *due),
+            false => self.sub_requests.next_due(),
         }
+    }
+
+    /// Sends the sub-requests that are due. If `connections` is true, meaning that clients are
+    /// connected, also polls for the leader of group 0.
+    pub fn tick(&mut self, connections: bool, now: Time, out: &mut Vec<Effect>) {
+        out.append(&mut self.sub_requests.outbox);
+        self.reads.resume(&mut self.sub_requests, now, out);
+        self.sub_requests.send_due(now, out);
+        self.sub_requests.send_joined(&self.requests, now, out);
+        if connections {
+            self.sub_requests.poll_leader(now, out);
+        }
+    }
+
+    /// Schedules a retry for every sub-request that has timed out, and forgets the leader of its
+    /// group. A read does not time out while its core confirms that it is in progress.
+    pub fn sweep(&mut self, now: Time) {
+        let (reads, sub_requests) = (&mut self.reads, &mut self.sub_requests);
+        let late = sub_requests.late(|id| reads.confirmed_at(id), now);
+        for id in &late {
+            (sub_requests.routing.leaders).remove(&sub_requests.all[id].group);
+            reads.cancel(*id, sub_requests);
+        }
+        sub_requests.lose(&late, now);
+        sub_requests.joining.sweep(now);
+        reads.probe(sub_requests, now);
+        self.claims.renew(&self.requests, reads, sub_requests, now);
+        self.stale_reads.sweep(&self.requests, now);
+    }
+
+    /// Handles a lost connection to a core by scheduling its unanswered sub-requests for a retry.
+    pub fn upstream_lost(&mut self, place: usize, core: u16, now: Time) {
+        self.sub_requests.upstream_lost(place, core, now);
+    }
+
+    /// Schedules a retry of a sub-request that could not be sent because its core is unreachable.
+    pub fn unreachable(&mut self, id: u64, now: Time) {
+        self.sub_requests.unreachable(id, now);
     }
 
     /// Handles a message from a client.
@@ -413,36 +332,30 @@ impl Coordinator {
         now: Time,
         out: &mut Vec<Effect>,
     ) {
-        let announced = frame.announced;
+        let (announced, routing) = (frame.announced, &self.sub_requests.routing);
         let envelope = announced.envelope;
-        if cluster_number(envelope.cluster) != self.layout.cluster {
-            self.note(connection, Note::WrongCluster(envelope.cluster));
+        if cluster_number(envelope.cluster) != routing.layout.cluster {
+            (self.notes).add(connection, Note::WrongCluster(envelope.cluster), routing);
             out.push(Effect::Close(connection));
             return;
         }
-        self.clusters.insert(connection, envelope.cluster);
+        self.replies.clusters.insert(connection, envelope.cluster);
         match announced.message {
             Message::Ping(ping) => {
-                self.presence.seen(connection, ping.client, ping.session);
-                let is_reading =
-                    ping.sent_at == IS_READING && self.is_reading_for(ping.client, now);
+                (self.sessions.presence).seen(connection, ping.client, ping.session);
+                let is_reading = ping.sent_at == IS_READING
+                    && (self.reads).is_reading_for(ping.client, &self.sub_requests, now);
                 let pong = Message::Pong(Pong {
                     sent_at: if is_reading { READING } else { ping.sent_at },
                 });
-                let header = pong.encode(&self.envelope(connection, Release::MAX), &[]);
-                let body = Bytes::new();
-                out.push(Effect::Say {
-                    guest: connection,
-                    header,
-                    body,
-                });
+                out.push(self.replies.message(connection, pong, routing));
             }
             Message::Request(request) => {
                 self.request(connection, envelope, request, frame.body, now, out);
             }
             // Only TigerBeetle replicas send these messages, never clients.
             Message::Pong(_) | Message::Reply(_) | Message::Eviction(_) => {
-                self.note(connection, Note::NotAClient);
+                self.notes.add(connection, Note::NotAClient, routing);
                 out.push(Effect::Close(connection));
             }
         }
@@ -451,40 +364,33 @@ impl Coordinator {
     /// Returns whether this client's session ended before any part of its last request was
     /// executed, and clears that record. Such a request can safely be sent again in a new session.
     pub(crate) fn take_untouched(&mut self, client: u128) -> bool {
-        let place = self.untouched.iter().position(|&known| known == client);
-        place
-            .map(|place| self.untouched.swap_remove(place))
-            .is_some()
+        let untouched = &mut self.sessions.untouched;
+        let index = untouched.iter().position(|&known| known == client);
+        index.map(|index| untouched.swap_remove(index)).is_some()
+    }
+
+    /// Lets the next request of this client, a read with the session 0, begin without a check of its
+    /// session. A ledger client reads in this way because registering a session would need a leader.
+    pub(crate) fn admit_reader(&mut self, client: u128, now: Time) {
+        let known = Known::new(0, 0, Release::MAX, now);
+        self.sessions.known.insert(client, known);
     }
 
     /// Handles a closed client connection by dropping its requests in flight.
     pub fn gone(&mut self, connection: ClientConnectionId) {
-        self.per_connection.remove(&connection);
-        self.clusters.remove(&connection);
-        self.presence.gone(connection);
-        let of = |in_flight: &ClientRequest| in_flight.connection == connection;
-        let gone: Vec<u64> = self
-            .in_flight
-            .iter()
-            .filter(|(_, in_flight)| of(in_flight))
-            .map(|(id, _)| *id)
-            .collect();
-        for id in gone {
+        self.replies.clusters.remove(&connection);
+        self.sessions.presence.gone(connection);
+        for id in self.requests.gone(connection) {
             self.close(id);
         }
-        self.release_claims(connection);
+        self.claims.gone(connection, &mut self.sub_requests);
     }
 
     /// Drops this client's request without a reply.
     pub(crate) fn cancel(&mut self, client: u128) {
-        if let Some(id) = self.under_way.get(&client).copied() {
+        if let Some(id) = self.requests.of_client(client) {
             self.close(id);
         }
-    }
-
-    /// Returns whether a request is under way whose reply goes to this connection.
-    pub(crate) fn is_serving(&self, connection: ClientConnectionId) -> bool {
-        (self.in_flight.values()).any(|request| request.connection == connection)
     }
 
     /// Starts a client request. A ledger client calls this directly, without `message`.
@@ -497,16 +403,21 @@ impl Coordinator {
         now: Time,
         out: &mut Vec<Effect>,
     ) {
-        let has_session = request.parent != WITHOUT_SESSION;
-        if self.place.is_some() && has_session {
-            self.presence
-                .seen(connection, request.client, request.session);
+        let (client, release) = (request.client, envelope.release);
+        let (sessions, routing) = (&mut self.sessions, &self.sub_requests.routing);
+        let (is_gateway, has_session) = (routing.own.is_some(), request.parent != WITHOUT_SESSION);
+        if is_gateway && has_session {
+            sessions.presence.seen(connection, client, request.session);
         }
-        let older = Older::of(envelope.release, request.operation);
+        let older = Older::of(release, request.operation);
         let operation = older.map_or(request.operation, |older| older.present);
-        let may_be_stale = operation != REGISTER && self.may_be_stale(request.client, operation);
-        if has_session && !may_be_stale && self.is_the_leaders(&envelope, &request, now) {
-            return;
+        let registers = operation == REGISTER;
+        let may_be_stale = !registers && self.stale_reads.may_be_stale(client, operation);
+        if has_session
+            && !may_be_stale
+            && sessions.is_the_leaders(&envelope, &request, routing, now)
+        {
+            return self.counters.left_to_leader.add(1);
         }
         let request = Request {
             operation,
@@ -516,164 +427,87 @@ impl Coordinator {
             Some(older) => older.request(body),
             None => body,
         };
-        if let Some(reason) = self.objection(&envelope, &request, &body) {
-            self.evict(connection, (request.client, envelope.release), reason, out);
-            return;
+        if let Some(reason) = objection(&envelope, &request, &body, routing.layout.groups) {
+            return self.evict(connection, client, release, reason, out);
         }
-        let open = self.per_connection.entry(connection).or_default();
-        let registers = u32::from(request.operation == REGISTER);
-        if let Some(in_flight) = self.under_way.get(&request.client).copied() {
-            let in_flight = self.in_flight.get_mut(&in_flight).expect("it is under way");
-            if in_flight.request.number >= request.number {
+        if let Some(id) = self.requests.of_client(client) {
+            let current = self.requests.get_mut(id);
+            if current.request.number >= request.number {
                 // The reply goes to the connection that sent the request last.
-                if in_flight.request.checksum == request.checksum {
-                    in_flight.connection = connection;
+                if current.request.checksum == request.checksum {
+                    current.connection = connection;
                 }
-                self.counters.ignored.add(1);
-                return;
+                return self.counters.ignored.add(1);
             }
-            let superseded = self.under_way[&request.client];
-            self.close(superseded);
-        } else if self.place.is_some() && !open.has_room_for(&request, body.len()) {
-            self.counters.ignored.add(1);
-            return;
-        }
-        if let Some(known) = self.known.get(&request.client).copied()
-            && request.operation != REGISTER
+            self.close(id);
+        } else if is_gateway
+            && !(self.requests.usage(connection)).has_room_for(&request, body.len())
         {
-            if known.release != envelope.release {
-                let client = (request.client, envelope.release);
-                self.evict(connection, client, Reason::ReleaseMismatch, out);
-                return;
+            return self.counters.ignored.add(1);
+        }
+        if let Some(known) = self.sessions.known.get(&client).filter(|_| !registers) {
+            if known.release != release {
+                return self.evict(connection, client, release, Reason::ReleaseMismatch, out);
             }
             if request.number < known.number {
-                self.counters.ignored.add(1);
-                return;
+                return self.counters.ignored.add(1);
             }
         }
-        if registers > 0
-            && self.place.is_some()
-            && !self.registrations.allow(connection.origin, now)
-        {
-            self.counters.flooded.add(1);
-            return;
+        if registers && is_gateway && !self.sessions.registrations.allow(connection.origin, now) {
+            return self.counters.flooded.add(1);
         }
-        let open = self.per_connection.entry(connection).or_default();
-        open.add(&request, body.len());
-        self.counters.requests.add(1);
-        self.bytes += body.len();
-        self.next += 1;
-        let id = self.next;
-        let shape = shape_of(request.operation);
-        self.in_flight.insert(
-            id,
-            ClientRequest::new(connection, (envelope.release, older), request, shape, body)
-                .by(self.next_caller, may_be_stale),
-        );
-        self.under_way.insert(request.client, id);
-        self.update_open();
-        if registers > 0 && self.place.is_some() {
-            self.registrations.count();
+        let id = self.sub_requests.next_id();
+        let new = ClientRequest::new(connection, release, older, request, body);
+        let new = new.by(self.requests.next_caller, may_be_stale);
+        self.requests.insert(id, new, &self.counters);
+        if registers && is_gateway {
+            self.sessions.registrations.count();
             self.follow_registrations(now, out);
         }
-        self.begin(id, now, out);
+        let step = self.first_step(id, now);
+        self.take_step(id, step, now, out);
     }
 
-    /// Returns true if this gateway should ignore the request, because the client has also sent it
-    /// to the leader's gateway. See [`ways`].
-    fn is_the_leaders(&mut self, envelope: &Envelope, request: &Request, now: Time) -> bool {
-        let Some(place) = self.place else {
-            return false;
-        };
-        let is_listed = |place| self.roster.rank_of(place).is_some();
-        let is_elsewhere =
-            |&leader: &usize| leader != place && is_listed(leader) && is_listed(place);
-        if !self.leaders.get(&0).is_some_and(is_elsewhere) {
-            return false;
-        }
-        // If the client's view differs from ours, this node may be the leader without its gateway
-        // knowing it yet. A registration is always served, because registering twice is harmless
-        // and shows nothing about the gateways that the client uses.
-        if envelope.view != self.view || request.operation == REGISTER {
-            self.ways.was_lost(request.client, request.number, now);
-            return false;
-        }
-        if self.ways.comes_alone(request.client, request.number, now) {
-            return false;
-        }
-        self.counters.left_to_leader.add(1);
-        true
-    }
-
-    /// Validates a request without contacting any group. Returns the reason for evicting its
-    /// session if it is invalid.
-    fn objection(&self, envelope: &Envelope, request: &Request, body: &[u8]) -> Option<Reason> {
-        if envelope.release < Release::OLDEST {
-            return Some(Reason::ReleaseTooLow);
-        }
-
-        if request.operation == REGISTER {
-            return plan::register_objection(body);
-        }
-        let is_idempotent = [CREATE_ACCOUNTS, CREATE_TRANSFERS].contains(&request.operation)
-            || once::once(request.operation).is_none();
-        let shape = shape_of(request.operation)
-            .filter(|_| is_idempotent || request.parent != WITHOUT_SESSION);
-        let Some(shape) = shape else {
-            return Some(Reason::InvalidOperation);
-        };
-        plan::objection(request.operation, shape, body, self.layout.groups)
-    }
-
-    fn envelope(&self, to: ClientConnectionId, release: Release) -> Envelope {
-        let cluster = self.clusters.get(&to).copied();
-        Envelope {
-            cluster: cluster.unwrap_or(self.layout.cluster.into()),
-            view: self.view,
+    /// Sends an eviction message to a client and forgets its session.
+    fn evict(
+        &mut self,
+        connection: ClientConnectionId,
+        client: u128,
+        release: Release,
+        reason: Reason,
+        out: &mut Vec<Effect>,
+    ) {
+        self.counters.evictions.add(1);
+        let note = Note::Evicted {
+            client,
             release,
-            replica: self
-                .place
-                .and_then(|place| self.roster.rank_of(place))
-                .unwrap_or(0) as u8,
-        }
+            reason,
+        };
+        let routing = &self.sub_requests.routing;
+        self.notes.add(connection, note, routing);
+        self.sessions.known.remove(&client);
+        self.sessions.presence.ended(client);
+        let eviction = Message::Eviction(Eviction { client, reason });
+        out.push(self.replies.message(connection, eviction, routing));
+    }
+}
+
+/// Validates a request without contacting any group. Returns the reason for evicting its
+/// session if it is invalid.
+fn objection(envelope: &Envelope, request: &Request, body: &[u8], groups: u64) -> Option<Reason> {
+    if envelope.release < Release::OLDEST {
+        return Some(Reason::ReleaseTooLow);
     }
 
-    /// Ends a client request, answered or not, with its sub-requests.
-    fn close(&mut self, id: u64) -> Option<ClientRequest> {
-        let in_flight = self.in_flight.remove(&id)?;
-        self.bytes -= in_flight.body.len();
-        if self.under_way.get(&in_flight.request.client) == Some(&id) {
-            self.under_way.remove(&in_flight.request.client);
-        }
-        if let Some(open) = self.per_connection.get_mut(&in_flight.opened_by) {
-            open.remove(&in_flight.request, in_flight.body.len());
-        }
-        self.note_end_of_claim(id, &in_flight);
-        self.end_read(id, &in_flight.sub_requests);
-        self.forget(&in_flight.sub_requests);
-        self.update_open();
-        Some(in_flight)
+    if request.operation == REGISTER {
+        return plan::register_objection(body);
     }
-
-    /// Drops these sub-requests; their answers are ignored.
-    fn forget(&mut self, sub_requests: &[u64]) {
-        for sub_request in sub_requests {
-            if let Some(SubRequest {
-                state: SubRequestState::Waits(due),
-                ..
-            }) = self.sub_requests.remove(sub_request)
-            {
-                self.due.remove(&(due, *sub_request));
-            }
-        }
-    }
-
-    fn update_open(&mut self) {
-        let (requests, bytes) = (
-            &self.counters.requests_open,
-            &self.counters.request_bytes_open,
-        );
-        requests.set_part(&mut self.gauged.0, self.in_flight.len() as u64);
-        bytes.set_part(&mut self.gauged.1, self.bytes as u64);
-    }
+    let is_idempotent = [CREATE_ACCOUNTS, CREATE_TRANSFERS].contains(&request.operation)
+        || once::once(request.operation).is_none();
+    let shape =
+        shape_of(request.operation).filter(|_| is_idempotent || request.parent != WITHOUT_SESSION);
+    let Some(shape) = shape else {
+        return Some(Reason::InvalidOperation);
+    };
+    plan::objection(request.operation, shape, body, groups)
 }

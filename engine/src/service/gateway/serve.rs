@@ -26,6 +26,7 @@ use crate::service::gateway::counters::Counters;
 use crate::service::gateway::registrations::Registrations;
 use crate::service::gateway::upstreams::{Question, Upstreams};
 use crate::service::gateway::{Reach, delegates, limits};
+use crate::telemetry::notices::Severity;
 
 /// The token of the waker by which other threads wake the gateway.
 pub(crate) const WAKER: Token = Token(usize::MAX - 1);
@@ -92,8 +93,10 @@ impl EventLoop {
         Self {
             connections,
             coordinator: coordinator
-                .sharing(Arc::clone(&common.registrations))
-                .reaching(common.reach.abroad.clone())
+                .sharing(
+                    Arc::clone(&common.registrations),
+                    common.reach.abroad.clone(),
+                )
                 .with_stale_reads(common.reach.stale_reads_ms),
             poll,
             acceptor,
@@ -152,7 +155,7 @@ impl EventLoop {
         for (place, core) in self.upstreams.close_channels() {
             self.coordinator.upstream_lost(place, core, now);
         }
-        while self.has_peers && !self.coordinator.is_idle() && now < deadline {
+        while self.has_peers && !self.coordinator.requests.is_empty() && now < deadline {
             let due = self
                 .coordinator
                 .next_due()
@@ -262,7 +265,7 @@ impl EventLoop {
         if now.since(self.swept_at) >= limits::SWEEP_NS {
             self.swept_at = now;
             self.connections.sweep(now);
-            let is_served = |connection| self.coordinator.is_serving(connection);
+            let is_served = |connection| self.coordinator.requests.is_serving(connection);
             self.connections.sweep_secured(is_served);
             self.coordinator.sweep(now);
             for id in self.upstreams.take_unsent(now) {
@@ -298,7 +301,7 @@ impl EventLoop {
 
     /// Logs which clients the coordinator has refused.
     fn remark(&mut self) {
-        for (connection, note) in self.coordinator.take_notes() {
+        for (connection, note) in self.coordinator.notes.take() {
             let kind = match note {
                 Note::WrongCluster(_) => "client of another cluster",
                 Note::NotAClient => "client malformed",
@@ -374,7 +377,7 @@ impl EventLoop {
         let (place, core) = self.upstreams.end_of(upstream);
         if let Some((region, fault)) = self.upstreams.take_fault(upstream) {
             let text = format!("{region} cannot be reached for cross-region payments: {fault}");
-            self.coordinator.say("region refused", text);
+            (self.counters).say(Severity::Warning, "region refused", 0, text);
         }
         self.upstreams.lose(upstream, now);
         self.coordinator.upstream_lost(place, core, now);

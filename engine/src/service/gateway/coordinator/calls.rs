@@ -4,17 +4,11 @@
 use bytes::Bytes;
 use net::request::{Consistency, ReplyHead, Status};
 use raft::ids::Time;
-use transaction::{Ask, address};
+use transaction::Ask;
 
 use crate::client::is_passing;
-use crate::service::gateway::coordinator::client_request::SubRequest;
+use crate::service::gateway::coordinator::sub_requests::{CALL, SubRequest, SubRequests};
 use crate::service::gateway::coordinator::{Coordinator, Effect, plan};
-
-/// The client request id of a call.
-pub(super) const CALL: u64 = u64::MAX - 1;
-
-/// The number of tries after which a call no longer relies on the own node to name the leader.
-const TRIES_AT_HOME: u32 = 8;
 
 /// The reply to a call, or the status of its refusal.
 pub(crate) type Outcome = Result<Bytes, Status>;
@@ -22,7 +16,7 @@ pub(crate) type Outcome = Result<Bytes, Status>;
 impl Coordinator {
     /// Makes the ids of all requests follow this one.
     pub(crate) const fn numbered_from(mut self, id: u64) -> Self {
-        self.next = id;
+        self.sub_requests.last_id = id;
         self
     }
 
@@ -35,7 +29,6 @@ impl Coordinator {
         now: Time,
         out: &mut Vec<Effect>,
     ) -> u64 {
-        self.next += 1;
         let ask = plan::Ask {
             group: ask.group,
             operation: ask.operation,
@@ -46,13 +39,13 @@ impl Coordinator {
             consistency,
             ..SubRequest::new(ask, now)
         };
-        self.sub_requests.insert(self.next, sub_request);
-        self.ask(self.next, now, out);
-        self.next
+        let id = self.sub_requests.next_id();
+        self.sub_requests.begin(id, sub_request, 0, now, out);
+        id
     }
 
     pub(crate) fn end_call(&mut self, id: u64) {
-        self.forget(&[id]);
+        self.sub_requests.remove(id);
     }
 
     /// Returns the ids and the outcomes of the calls that have ended since the last time.
@@ -62,38 +55,26 @@ impl Coordinator {
 
     /// Lets the next calls ask the own node who leads.
     pub(crate) fn forget_leaders(&mut self) {
-        self.leaders.clear();
+        self.sub_requests.routing.leaders.clear();
     }
+}
 
-    pub(super) fn call_answered(&mut self, head: &ReplyHead, body: Bytes, now: Time) {
-        let is_abroad = address::cluster(self.sub_requests[&head.id].group) != 0;
-        let outcome = match head.status {
-            Status::Ok => Ok(body),
-            Status::NotLeader
-                if head.leader != 0 && self.sub_requests[&head.id].tries == 1 && !is_abroad =>
-            {
-                return self.ask_again(head.id, now);
-            }
-            // Abroad, another port may have another map.
-            status if is_abroad || is_passing(status) => return self.ask_later(head.id, now),
-            status => Err(status),
-        };
-        self.end_call(head.id);
-        self.outcomes.push((head.id, outcome));
-    }
-
-    /// Returns the node for a call within the cluster. Unless the leader is known, that is the own node,
-    /// because any other may be at a site that is dark.
-    pub(super) fn place_for_call(&self, call: &SubRequest) -> Option<usize> {
-        let is_local_call = call.in_flight == CALL && address::cluster(call.group) == 0;
-        let own = self.place.filter(|_| is_local_call)?;
-        match (call.consistency, self.leaders.get(&call.group)) {
-            (Consistency::Local, _) => Some(own),
-            (_, Some(leader)) => Some(*leader),
-            (_, None) => {
-                let is_member = self.roster.members().contains(&own);
-                Some(own).filter(|_| is_member && call.tries < TRIES_AT_HOME)
-            }
+/// Handles the answer to a call. Returns its outcome, or `None` if it is sent again.
+pub(super) fn answered(
+    head: &ReplyHead,
+    body: Bytes,
+    sub_requests: &mut SubRequests,
+    now: Time,
+) -> Option<Outcome> {
+    let call = &sub_requests.all[&head.id];
+    match head.status {
+        Status::NotLeader if head.leader != 0 && call.tries == 1 && !call.is_remote() => {
+            sub_requests.retry_now(head.id, now);
         }
+        Status::Ok => return sub_requests.remove(head.id).and(Some(Ok(body))),
+        // In a remote region, another port may have another map.
+        status if call.is_remote() || is_passing(status) => sub_requests.retry_later(head.id, now),
+        status => return sub_requests.remove(head.id).and(Some(Err(status))),
     }
+    None
 }

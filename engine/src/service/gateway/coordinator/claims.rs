@@ -14,15 +14,20 @@ use std::collections::hash_map::Entry;
 
 use bytes::Bytes;
 use net::checksum::crc;
-use net::request::{ReplyHead, RequestHead, Status};
+use net::request::RequestHead;
 use raft::ids::Time;
+use rustc_hash::FxHashMap;
 use shard::sessions;
 use shard::shard::reads::CLAIM;
 use shard::shard::reads::claims::{Action, CLAIM_NS, TAKEN};
 
-use crate::service::gateway::coordinator::client_request::ClientRequest;
+use crate::service::gateway::coordinator::client_request::{ClientRequest, Step};
 use crate::service::gateway::coordinator::plan::{Ask, Phase};
-use crate::service::gateway::coordinator::{ClientConnectionId, Coordinator, Effect};
+use crate::service::gateway::coordinator::reads::Reads;
+use crate::service::gateway::coordinator::requests::Requests;
+use crate::service::gateway::coordinator::routing::Routing;
+use crate::service::gateway::coordinator::sub_requests::SubRequests;
+use crate::service::gateway::coordinator::{ClientConnectionId, Effect};
 use crate::service::gateway::origins::Origin;
 use crate::service::gateway::{limits, once};
 
@@ -30,7 +35,7 @@ const _: () = assert!(limits::PROBE_NS <= CLAIM_NS / 4, "a renewal may be late")
 
 /// A claim that this gateway has, or has asked for.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Claim {
+struct Claim {
     /// The id of the client request.
     request: u64,
     /// The origin under which the claim was taken.
@@ -42,18 +47,27 @@ pub(super) struct Claim {
     renew_at: Time,
 }
 
-impl Coordinator {
-    /// Asks for the claim on a request whose session is valid. Returns false if it needs none.
-    pub(super) fn claim(&mut self, id: u64, now: Time, out: &mut Vec<Effect>) -> bool {
-        let in_flight = &self.in_flight[&id];
+/// The newest claim of each client, until it has lapsed.
+#[derive(Debug, Default)]
+pub(super) struct ReadClaims(FxHashMap<u128, Claim>);
+
+impl ReadClaims {
+    /// Returns the step that takes the claim on a request whose session is valid, or `None` if it needs none.
+    pub(super) fn take(
+        &mut self,
+        id: u64,
+        in_flight: &ClientRequest,
+        routing: &Routing,
+        now: Time,
+    ) -> Option<Step> {
         let (request, connection) = (in_flight.request, in_flight.connection);
         let writes = once::once(request.operation).is_some();
         if writes
             || in_flight.may_be_stale
-            || self.place.is_none()
-            || self.roster.members().len() == 1
+            || routing.own.is_none()
+            || routing.roster.members().len() == 1
         {
-            return false;
+            return None;
         }
         let head = RequestHead {
             group: CLAIM,
@@ -69,113 +83,91 @@ impl Coordinator {
             head,
             renew_at: now,
         };
-        self.claims.insert(request.client, claim);
+        self.0.insert(request.client, claim);
         let ask = Ask {
             group: 0,
             operation: request.operation,
             body: Action::Take.body(connection.origin).into(),
         };
-        self.enter(id, Phase::Claim, vec![ask], now, out);
-        true
+        Some(Step::Enter(Phase::Claim, vec![ask]))
     }
 
-    /// Returns true if this request is waiting for its claim.
-    pub(super) fn is_claiming(&self, id: u64) -> bool {
-        let in_flight = self.in_flight.get(&id);
-        in_flight.is_some_and(|in_flight| matches!(in_flight.phase, Phase::Claim))
-    }
-
-    /// Handles a core's answer from the group [`CLAIM`]. Nothing waits for the answer to a renewal
-    /// or a release.
-    pub(super) fn heard_about_claim(
+    /// Lets a read begin, or drops it if the answer says that another gateway has its claim.
+    pub(super) fn answered(
         &mut self,
-        head: &ReplyHead,
-        body: Bytes,
-        now: Time,
-        out: &mut Vec<Effect>,
-    ) {
-        let Some(id) = self.sub_requests.get(&head.id).map(|one| one.in_flight) else {
-            return;
-        };
-        if matches!(head.status, Status::Ok | Status::UnknownGroup) {
-            self.forget(&[head.id]);
-            return self.part_done(id, 0, head, body, now, out);
+        read: &ClientRequest,
+        answer: &[u8],
+        routing: &Routing,
+    ) -> Step {
+        if answer != TAKEN {
+            return read.split(routing);
         }
-        self.note_leader(&ReplyHead { group: 0, ..*head });
-        self.ask_later(head.id, now);
-    }
-
-    /// Begins a read, or drops it if the answer says that another gateway has its claim.
-    pub(super) fn claim_told(&mut self, id: u64, told: &[u8], now: Time, out: &mut Vec<Effect>) {
-        if told != TAKEN {
-            return self.split(id, now, out);
-        }
-        self.counters.ignored.add(1);
-        if let Some(in_flight) = self.close(id) {
-            self.claims.remove(&in_flight.request.client);
-        }
+        self.0.remove(&read.request.client);
+        Step::Drop
     }
 
     /// Renews the claims that are due, and forgets those that have lapsed.
-    pub(super) fn renew_claims(&mut self, now: Time) {
-        let mut claims = std::mem::take(&mut self.claims);
-        claims.retain(|&client, claim| {
-            let Some(in_flight) = self.in_flight.get(&claim.request) else {
+    pub(super) fn renew(
+        &mut self,
+        requests: &Requests,
+        reads: &Reads,
+        sub_requests: &mut SubRequests,
+        now: Time,
+    ) {
+        self.0.retain(|&client, claim| {
+            let Some(in_flight) = requests.all.get(&claim.request) else {
                 return now < claim.renew_at.plus(CLAIM_NS);
             };
             if now >= claim.renew_at
-                && !self.is_claiming(claim.request)
+                && !matches!(in_flight.phase, Phase::Claim)
                 && (now.since(in_flight.heard_at) < limits::PATIENCE_NS
-                    || self.is_reading_for(client, now))
+                    || reads.is_reading_for(client, sub_requests, now))
             {
                 claim.renew_at = now.plus(limits::PROBE_NS);
-                self.tell_all(claim, Action::Renew);
+                claim.tell_all(Action::Renew, sub_requests);
             }
             true
         });
-        self.claims = claims;
     }
 
     /// Notes the connection on which a request has ended, since it may have moved to another.
-    pub(super) fn note_end_of_claim(&mut self, id: u64, ended: &ClientRequest) {
-        let claim = self.claims.get_mut(&ended.request.client);
+    pub(super) fn note_end(&mut self, id: u64, ended: &ClientRequest) {
+        let claim = self.0.get_mut(&ended.request.client);
         if let Some(claim) = claim.filter(|claim| claim.request == id) {
             claim.ended_on = Some(ended.connection);
         }
     }
 
-    /// Drops a request without a reply, and releases its claim so that any gateway can take it.
-    pub(super) fn refuse_read(&mut self, id: u64) {
-        self.counters.ignored.add(1);
-        let client = self.close(id).map(|ended| ended.request.client);
-        if let Some(Entry::Occupied(claim)) = client.map(|client| self.claims.entry(client))
+    /// Releases the claim on a client's request, so that any gateway can take it.
+    pub(super) fn release(&mut self, id: u64, client: u128, sub_requests: &mut SubRequests) {
+        if let Entry::Occupied(claim) = self.0.entry(client)
             && claim.get().request == id
         {
-            let claim = claim.remove();
-            self.tell_all(&claim, Action::Release);
+            claim.remove().tell_all(Action::Release, sub_requests);
         }
     }
 
     /// Releases the claims of the requests that have ended on a closed connection.
-    pub(super) fn release_claims(&mut self, connection: ClientConnectionId) {
+    pub(super) fn gone(&mut self, connection: ClientConnectionId, sub_requests: &mut SubRequests) {
         let has_ended = |_: &u128, claim: &mut Claim| claim.ended_on == Some(connection);
-        let ended: Vec<(u128, Claim)> = self.claims.extract_if(has_ended).collect();
-        for (_, claim) in ended {
-            self.tell_all(&claim, Action::Release);
+        for (_, claim) in self.0.extract_if(has_ended) {
+            claim.tell_all(Action::Release, sub_requests);
         }
     }
+}
 
-    fn tell_all(&mut self, claim: &Claim, action: Action) {
-        let body = Bytes::from(action.body(claim.origin));
-        let core = self.core_of(0);
-        for &place in self.roster.members() {
-            self.next += 1;
-            self.reads.outbox.push(Effect::Ask {
+impl Claim {
+    fn tell_all(&self, action: Action, sub_requests: &mut SubRequests) {
+        let body = Bytes::from(action.body(self.origin));
+        let core = sub_requests.routing.core_of(0);
+        for &place in sub_requests.routing.roster.members() {
+            sub_requests.last_id += 1;
+            sub_requests.outbox.push(Effect::Ask {
                 place,
                 core,
                 head: RequestHead {
-                    id: self.next,
-                    ..claim.head
+                    id: sub_requests.last_id,
+                    ..self.head
                 },
                 crc: crc(&body),
                 body: body.clone(),

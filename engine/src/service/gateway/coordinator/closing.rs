@@ -17,12 +17,11 @@ use ledger::filter::{QueryFilter, TransferFilter};
 use ledger::instruction::operation::{CLOSE_TIME, FIND_TRANSFERS};
 use net::tigerbeetle::batches::Batches;
 use net::tigerbeetle::operation::{GET_CHANGE_EVENTS, QUERY_ACCOUNTS, QUERY_TRANSFERS};
-use raft::ids::Time;
 use zerocopy::FromBytes;
 use zerocopy::little_endian::U64;
 
+use crate::service::gateway::coordinator::client_request::{ClientRequest, Step};
 use crate::service::gateway::coordinator::plan::{self, Ask, Phase};
-use crate::service::gateway::coordinator::{Coordinator, Effect};
 
 /// The maximum number of rounds in which the groups are asked to close their time.
 const ROUNDS_MAX: u32 = 5;
@@ -152,42 +151,28 @@ pub(super) fn begin(operation: u8, body: &[u8], groups: u64) -> Option<(Phase, V
     Some((Phase::Close(closing), asks))
 }
 
-impl Coordinator {
-    /// Handles the groups' closed times. It asks the groups that are behind again, or starts the
+impl ClientRequest {
+    /// Handles the groups' closed times. It queries the groups that are behind again, or starts the
     /// reads.
-    pub(super) fn closed(&mut self, id: u64, answers: &[Bytes], now: Time, out: &mut Vec<Effect>) {
-        let in_flight = self.in_flight.get_mut(&id).expect("it is under way");
-        let Phase::Close(mut closing) = std::mem::replace(&mut in_flight.phase, Phase::Whole)
-        else {
+    pub(super) fn closed(&mut self, answers: &[Bytes], groups: u64) -> Step {
+        let Phase::Close(mut closing) = std::mem::replace(&mut self.phase, Phase::Whole) else {
             unreachable!("only this phase closes time");
         };
         if let Some(earliest) = closing.answered(answers) {
-            return self.read_until(id, earliest, now, out);
+            return self.read_until(earliest, groups);
         }
         let asks = asks(&closing.asked, closing.goal);
-        self.enter(id, Phase::Close(closing), asks, now, out);
+        Step::Enter(Phase::Close(closing), asks)
     }
 
-    /// Starts the request's reads, limited to timestamps up to `moment`. A `moment` of 0 means no
-    /// limit.
-    pub(super) fn read_until(&mut self, id: u64, moment: u64, now: Time, out: &mut Vec<Effect>) {
-        let in_flight = self.in_flight.get_mut(&id).expect("it is under way");
-        let asked = std::mem::take(&mut in_flight.sub_requests);
-        self.forget(&asked);
-        let in_flight = &self.in_flight[&id];
-        let (operation, shape) = (in_flight.request.operation, in_flight.shape());
-        let body = match moment {
-            0 => in_flight.body.clone(),
-            _ => until(operation, &in_flight.body, moment),
+    /// Starts the request's reads, limited to timestamps up to `end`. An `end` of 0 means no limit.
+    pub(super) fn read_until(&self, end: u64, groups: u64) -> Step {
+        let body = match end {
+            0 => self.body.clone(),
+            _ => until(self.request.operation, &self.body, end),
         };
-        let (phase, asks) = plan::filters(operation, shape, &body, self.layout.groups);
-        self.enter(id, phase, asks, now, out);
-    }
-
-    /// Returns true if this request is waiting for groups to close their time.
-    pub(super) fn closes(&self, id: u64) -> bool {
-        let in_flight = self.in_flight.get(&id);
-        in_flight.is_some_and(|in_flight| matches!(in_flight.phase, Phase::Close(_)))
+        let (phase, asks) = plan::filters(self.request.operation, self.shape(), &body, groups);
+        Step::Enter(phase, asks)
     }
 }
 

@@ -10,17 +10,15 @@ use bytes::Bytes;
 use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus};
 use ledger::transaction::number;
 use net::tigerbeetle::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
-use raft::ids::Time;
 use shard::sessions;
 use transaction::carrier::{Carrier, Chain};
 use transaction::sequence::{Member, Sequence};
 use transaction::{Garbled, address, numbers};
 
-use crate::config::Layout;
-use crate::service::gateway::coordinator::client_request::ClientRequest;
-use crate::service::gateway::coordinator::notes::Note;
+use crate::service::gateway::coordinator::client_request::{ClientRequest, Step};
+use crate::service::gateway::coordinator::notes::{Note, Notes};
 use crate::service::gateway::coordinator::plan::{Ask, Phase};
-use crate::service::gateway::coordinator::{Coordinator, Effect};
+use crate::service::gateway::coordinator::routing::Routing;
 use crate::service::gateway::route::crossing::Crossing;
 use crate::service::gateway::route::{self, Spread};
 use crate::service::region::abroad::Abroad;
@@ -60,6 +58,13 @@ impl Crossings {
         }
     }
 
+    /// Returns the reply that refuses the chains because a group does not support them yet. The
+    /// transaction resolvers release what other groups have reserved.
+    pub(super) fn refusal(&self) -> Option<Bytes> {
+        let results = Vec::from_iter(self.spread.crossings.iter().map(Crossing::not_yet));
+        self.spread.join_all(&self.answers, &results)
+    }
+
     fn answered(&mut self, answers: &[Bytes]) -> Result<(), Garbled> {
         self.has_begun = true;
         match &mut self.protocol {
@@ -89,56 +94,53 @@ impl Crossings {
     }
 }
 
-impl Coordinator {
-    /// Advances a request's transactions after a round of answers. Sends the next round, or replies
-    /// to the client when all transactions have ended.
-    pub(super) fn cross(&mut self, id: u64, answers: Vec<Bytes>, now: Time, out: &mut Vec<Effect>) {
-        let (layout, is_alone) = (&self.layout, self.place.is_none());
-        let abroad = self.abroad.as_ref();
-        let in_flight = self.in_flight.get_mut(&id).expect("it is under way");
-        let phase = std::mem::replace(&mut in_flight.phase, Phase::Whole);
-        let mut crossings = match phase {
+impl ClientRequest {
+    /// Advances the request's transactions after a round of answers. Returns the next round or the reply, and
+    /// adds the notifications for other regions to `news`.
+    pub(super) fn cross(
+        &mut self,
+        answers: Vec<Bytes>,
+        routing: &Routing,
+        notes: &mut Notes,
+        news: &mut Vec<Ask>,
+    ) -> Step {
+        let mut crossings = match std::mem::replace(&mut self.phase, Phase::Whole) {
             Phase::Spread(spread) if spread.crossings.is_empty() => {
-                let joined = spread.join(&answers);
-                self.note_mistake(id, spread.refusals());
-                return self.reply_created(id, joined, out);
+                self.note_mistake(spread.refusals(), routing, notes);
+                return self.created(spread.join(&answers), routing);
             }
             Phase::Spread(spread) => Box::new(Crossings {
-                protocol: protocol(layout, abroad, in_flight, &spread, is_alone),
+                protocol: protocol(self, &spread, routing),
                 has_begun: false,
                 spread,
                 answers,
             }),
             Phase::Cross(mut crossings) => {
                 if crossings.answered(&answers).is_err() {
-                    return self.reply_created(id, None, out);
+                    return self.created(None, routing);
                 }
                 crossings
             }
             _ => unreachable!("only these cross"),
         };
-        let (next, news, after) = crossings.next();
-        let may_join = in_flight.is_without_session();
-        in_flight.time = in_flight.time.max(after);
-        let here = |group| abroad.map_or(group, |abroad| abroad.seen_from_here(group));
+        let (next, notifications, after) = crossings.next();
+        self.time = self.time.max(after);
+        let remote = routing.remote.as_ref();
         let put = |ask: transaction::Ask| Ask {
-            group: here(ask.group),
+            group: remote.map_or(ask.group, |remote| remote.seen_from_here(ask.group)),
             operation: ask.operation,
             body: ask.body.into(),
         };
-        let news: Vec<Ask> = news.into_iter().map(put).collect();
+        news.extend(notifications.into_iter().map(put));
         match next {
             Next::Round(asks) => {
-                let asks = asks.into_iter().map(put).collect();
-                self.tell(news, may_join, now, out);
-                self.enter(id, Phase::Cross(crossings), asks, now, out);
+                Step::Enter(Phase::Cross(crossings), asks.into_iter().map(put).collect())
             }
             Next::Results(mut results) => {
-                if self.place.is_some() && !in_flight.is_of_ledger_client() {
-                    in_tigerbeetles_terms(&mut results, in_flight.request.operation);
+                if routing.own.is_some() && !self.is_of_ledger_client() {
+                    in_tigerbeetles_terms(&mut results, self.request.operation);
                 }
                 let spread = &crossings.spread;
-                let joined = spread.join_all(&crossings.answers, &results);
                 let chains = spread.crossings.iter().zip(&results);
                 let spanning = chains.filter(|(chain, _)| chain.first_elsewhere().is_some());
                 // A group refuses flags only for reasons that hold outside of a chain too.
@@ -147,54 +149,31 @@ impl Coordinator {
                     .flat_map(|(_, all)| all)
                     .map(|one| one.status.get())
                     .filter(|status| *status != flags);
-                self.note_mistake(id, spread.refusals().chain(statuses));
-                self.reply_created(id, joined, out);
-                self.tell(news, may_join, now, out);
+                self.note_mistake(spread.refusals().chain(statuses), routing, notes);
+                self.created(spread.join_all(&crossings.answers, &results), routing)
             }
         }
     }
 
     /// Logs the first of these statuses that indicates a programming mistake in the client.
-    fn note_mistake(&mut self, id: u64, mut statuses: impl Iterator<Item = u32>) {
-        let in_flight = &self.in_flight[&id];
-        if in_flight.request.operation == CREATE_TRANSFERS
+    fn note_mistake(
+        &self,
+        mut statuses: impl Iterator<Item = u32>,
+        routing: &Routing,
+        notes: &mut Notes,
+    ) {
+        if self.request.operation == CREATE_TRANSFERS
             && let Some(note) = statuses.find_map(Note::of_chain)
         {
-            self.note(in_flight.connection, note);
+            notes.add(self.connection, note, routing);
         }
-    }
-
-    /// Returns true if this request is running its cross-group transactions.
-    pub(super) fn crosses(&self, id: u64) -> bool {
-        let in_flight = self.in_flight.get(&id);
-        in_flight.is_some_and(|in_flight| matches!(in_flight.phase, Phase::Cross(_)))
     }
 
     /// Returns true if the request's chains may be refused when a group does not support
     /// transactions. A refusal is correct only while no part of them can have been executed. After
     /// that, the request must wait until the group is upgraded.
-    pub(super) fn may_refuse_chains(&self, id: u64) -> bool {
-        self.in_flight.get(&id).is_some_and(|in_flight| {
-            let is_new = matches!(&in_flight.phase, Phase::Cross(chains) if !chains.has_begun);
-            is_new && !in_flight.has_intents()
-        })
-    }
-
-    /// Refuses a request's cross-group chains because a group does not support them yet. The
-    /// transaction resolvers release what other groups have reserved.
-    pub(super) fn do_not_cross(&mut self, id: u64, out: &mut Vec<Effect>) {
-        let joined = self.in_flight.get(&id).and_then(|in_flight| {
-            let Phase::Cross(crossings) = &in_flight.phase else {
-                return None;
-            };
-            let results = crossings.spread.crossings.iter().map(Crossing::not_yet);
-            let results: Vec<_> = results.collect();
-            crossings.spread.join_all(&crossings.answers, &results)
-        });
-        if let Some(in_flight) = self.in_flight.get(&id) {
-            self.note(in_flight.connection, Note::ChainTooEarly);
-        }
-        self.reply_created(id, joined, out);
+    pub(super) fn may_refuse_chains(&self) -> bool {
+        matches!(&self.phase, Phase::Cross(chains) if !chains.has_begun) && !self.has_intents()
     }
 }
 
@@ -213,13 +192,8 @@ fn in_tigerbeetles_terms(results: &mut [Vec<CreateResult>], operation: u8) {
 }
 
 /// Returns the coordinator of the transactions of a request's chains.
-fn protocol(
-    layout: &Layout,
-    abroad: Option<&Abroad>,
-    in_flight: &ClientRequest,
-    spread: &Spread,
-    is_alone: bool,
-) -> Protocol {
+fn protocol(in_flight: &ClientRequest, spread: &Spread, routing: &Routing) -> Protocol {
+    let (layout, abroad) = (&routing.layout, routing.remote.as_ref());
     let (session, request) = (in_flight.session(), in_flight.request.number);
     let (cluster, across) = (layout.cluster, abroad.map(Abroad::across));
     let chain = |crossing: &Crossing| {
@@ -263,7 +237,7 @@ fn protocol(
     let routes = abroad.map(Abroad::routes).unwrap_or_default();
     let sequence = Sequence::new(members, in_flight.time, &deciders).by_routes(&routes);
     Protocol::Intents(Box::new(match in_flight.checks_ids(layout.groups) {
-        true => sequence.unique_among(layout.groups, is_alone),
+        true => sequence.unique_among(layout.groups, routing.own.is_none()),
         false => sequence,
     }))
 }

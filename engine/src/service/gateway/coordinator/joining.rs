@@ -14,8 +14,11 @@ use raft::ids::Time;
 use rustc_hash::FxHashMap;
 use transaction::address;
 
-use crate::service::gateway::coordinator::client_request::{SubRequest, SubRequestState};
-use crate::service::gateway::coordinator::{Coordinator, Effect};
+use crate::service::gateway::coordinator::Effect;
+use crate::service::gateway::coordinator::requests::Requests;
+use crate::service::gateway::coordinator::sub_requests::{
+    SubRequest, SubRequestState, SubRequests,
+};
 use crate::service::gateway::limits::{JOINED_BYTES_MAX, JOINED_NS};
 
 /// One message with several sub-requests.
@@ -57,6 +60,28 @@ impl Joining {
         )
     }
 
+    /// Returns the answer for each sub-request of a joined message, or `None` for any other message.
+    pub(super) fn split_answer(
+        &mut self,
+        from: u32,
+        head: &ReplyHead,
+        body: &Bytes,
+    ) -> Option<Vec<(ReplyHead, Bytes)>> {
+        // A region could guess the id of a message for somebody else.
+        self.sent
+            .get(&head.id)
+            .filter(|joined| joined.cluster == from)?;
+        let (members, mut body) = (self.sent.remove(&head.id)?.members, body.clone());
+        let fits = members.iter().map(|(_, bytes)| bytes).sum::<usize>() == body.len();
+        let answer = |(id, bytes)| {
+            (
+                ReplyHead { id, ..*head },
+                body.split_to(if fits { bytes } else { 0 }),
+            )
+        };
+        Some(members.into_iter().map(answer).collect())
+    }
+
     pub(super) fn sweep(&mut self, now: Time) {
         self.sent
             .retain(|_, joined| now.since(joined.sent_at) < JOINED_NS);
@@ -71,8 +96,8 @@ fn answer_bytes(sub_request: &SubRequest) -> usize {
     elements * size_of::<Answer>()
 }
 
-impl Coordinator {
-    pub(super) fn send_joined(&mut self, now: Time, out: &mut Vec<Effect>) {
+impl SubRequests {
+    pub(super) fn send_joined(&mut self, requests: &Requests, now: Time, out: &mut Vec<Effect>) {
         // Reserve requests are sent before resolve requests, because a decision may refer to a reservation of
         // the same round.
         let mut kinds: BTreeMap<_, Vec<Draft>> = BTreeMap::new();
@@ -82,11 +107,11 @@ impl Coordinator {
                     state: SubRequestState::Asked(place, _),
                     ..
                 },
-            ) = self.sub_requests.get(&id)
+            ) = self.all.get(&id)
             else {
                 continue;
             };
-            let (caller, bytes) = (self.caller_of(id), one.body.len());
+            let (caller, bytes) = (requests.caller_of(one.in_flight), one.body.len());
             let messages = kinds
                 .entry((one.operation != RESERVE, *place, one.group))
                 .or_default();
@@ -109,16 +134,16 @@ impl Coordinator {
     }
 
     fn join(&mut self, ids: &[u64], caller: Option<Caller>, place: usize, now: Time) -> Effect {
-        let first = &self.sub_requests[&ids[0]];
+        let first = &self.all[&ids[0]];
         if let [id] = ids {
-            return self.effect(*id, first, place, now);
+            return self.routing.effect(*id, first, place, now);
         }
-        let all = || ids.iter().map(|id| (*id, &self.sub_requests[id]));
+        let all = || ids.iter().map(|id| (*id, &self.all[id]));
         let body = Vec::from_iter(all().map(|(_, one)| &one.body[..])).concat();
         let members = all().map(|(id, one)| (id, answer_bytes(one))).collect();
-        self.next += 1;
+        self.last_id += 1;
         self.joining.sent.insert(
-            self.next,
+            self.last_id,
             Joined {
                 members,
                 caller,
@@ -128,33 +153,10 @@ impl Coordinator {
         );
         Effect::Ask {
             place,
-            core: self.core_of(first.group),
-            head: first.head(self.next, now),
+            core: self.routing.core_of(first.group),
+            head: first.head(self.last_id, now),
             crc: net::checksum::crc(&body),
             body: body.into(),
         }
-    }
-
-    /// Returns the answer for each sub-request of a joined message, or `None` for any other message.
-    pub(super) fn split_answer(
-        &mut self,
-        from: u32,
-        head: &ReplyHead,
-        body: &Bytes,
-    ) -> Option<Vec<(ReplyHead, Bytes)>> {
-        // A region could guess the id of a message for somebody else.
-        self.joining
-            .sent
-            .get(&head.id)
-            .filter(|joined| joined.cluster == from)?;
-        let (members, mut body) = (self.joining.sent.remove(&head.id)?.members, body.clone());
-        let fits = members.iter().map(|(_, bytes)| bytes).sum::<usize>() == body.len();
-        let answer = |(id, bytes)| {
-            (
-                ReplyHead { id, ..*head },
-                body.split_to(if fits { bytes } else { 0 }),
-            )
-        };
-        Some(members.into_iter().map(answer).collect())
     }
 }

@@ -1,11 +1,11 @@
 //! The reasons why clients are refused, as text for the node's log: what happened, and what to do.
 
-use bytes::Bytes;
 use ledger::status::CreateTransferStatus;
 use net::tigerbeetle::Release;
-use net::tigerbeetle::message::{Eviction, Message, Reason};
+use net::tigerbeetle::message::Reason;
 
-use crate::service::gateway::coordinator::{ClientConnectionId, Coordinator, Effect};
+use crate::service::gateway::coordinator::ClientConnectionId;
+use crate::service::gateway::coordinator::routing::Routing;
 
 /// The reason why a client was refused, for the node's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,49 +26,26 @@ pub(crate) enum Note {
     ChainTooEarly,
 }
 
-impl Coordinator {
+/// Lines for the log, with the connections that they are about.
+#[derive(Debug, Default)]
+pub(crate) struct Notes(Vec<(ClientConnectionId, Note)>);
+
+impl Notes {
     /// Returns the lines for the log since the last call.
-    pub(crate) fn take_notes(&mut self) -> Vec<(ClientConnectionId, Note)> {
-        std::mem::take(&mut self.notes)
+    pub(crate) fn take(&mut self) -> Vec<(ClientConnectionId, Note)> {
+        std::mem::take(&mut self.0)
     }
 
-    pub(super) fn note(&mut self, connection: ClientConnectionId, note: Note) {
+    pub(super) fn add(&mut self, connection: ClientConnectionId, note: Note, routing: &Routing) {
         let is_of_chain = matches!(note, Note::ChainRefused(_) | Note::ChainTooEarly);
-        if self.place.is_some() {
-            self.notes.push((connection, note));
-        } else if is_of_chain && self.notes.iter().all(|(_, told)| *told != note) {
+        if routing.own.is_some() {
+            self.0.push((connection, note));
+        } else if is_of_chain && self.0.iter().all(|(_, told)| *told != note) {
             // A ledger client has no node log, so it writes each reason once to the application's
             // log.
-            log::warn!(target: "quorate", "{}", note.text(self.layout.cluster));
-            self.notes.push((connection, note));
+            log::warn!(target: "quorate", "{}", note.text(routing.layout.cluster));
+            self.0.push((connection, note));
         }
-    }
-
-    /// Sends an eviction message to a client and forgets its session.
-    pub(super) fn evict(
-        &mut self,
-        connection: ClientConnectionId,
-        (client, release): (u128, Release),
-        reason: Reason,
-        out: &mut Vec<Effect>,
-    ) {
-        self.counters.evictions.add(1);
-        let note = Note::Evicted {
-            client,
-            release,
-            reason,
-        };
-        self.note(connection, note);
-        self.known.remove(&client);
-        self.presence.ended(client);
-        let eviction = Message::Eviction(Eviction { client, reason });
-        let header = eviction.encode(&self.envelope(connection, Release::MAX), &[]);
-        let body = Bytes::new();
-        out.push(Effect::Say {
-            guest: connection,
-            header,
-            body,
-        });
     }
 }
 

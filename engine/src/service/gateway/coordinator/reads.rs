@@ -17,8 +17,11 @@ use raft::ids::Time;
 use rustc_hash::FxHashMap;
 use shard::shard::reads::{self, CANCEL, IN_PROGRESS, PROBE};
 
-use crate::service::gateway::coordinator::client_request::{SubRequest, SubRequestState};
-use crate::service::gateway::coordinator::{ClientConnectionId, Coordinator, Effect};
+use crate::service::gateway::coordinator::client_request::ClientRequest;
+use crate::service::gateway::coordinator::sub_requests::{
+    SubRequest, SubRequestState, SubRequests,
+};
+use crate::service::gateway::coordinator::{ClientConnectionId, Effect};
 use crate::service::gateway::limits;
 use crate::service::gateway::origins::Origin;
 
@@ -77,18 +80,11 @@ pub(super) struct Reads {
     request_bytes: usize,
     request_bytes_of: FxHashMap<Origin, usize>,
     /// True if a read has ended since the waiting ones were last looked at.
-    has_ended: bool,
+    pub(super) has_ended: bool,
     probed: BTreeMap<u64, Probed>,
-    /// The probes, the cancellations and the news of claims that have not been sent yet.
-    pub(super) outbox: Vec<Effect>,
 }
 
 impl Reads {
-    /// Returns true if `Coordinator::continue_reads` has something to do.
-    pub(super) fn is_due(&self) -> bool {
-        self.has_ended || !self.outbox.is_empty()
-    }
-
     /// Returns the time at which a core last confirmed that this sub-request is in progress.
     pub(super) fn confirmed_at(&self, id: u64) -> Time {
         self.probed.get(&id).map_or(Time(0), |one| one.confirmed_at)
@@ -111,36 +107,30 @@ impl Reads {
         *self.running.entry(read.connection).or_default() += 1;
         true
     }
-}
 
-impl Coordinator {
     /// Begins to read the groups for a client request, or queues it. There must be a sub-request.
-    pub(super) fn begin_read(
+    /// Returns false if there is no memory for the read.
+    pub(super) fn begin(
         &mut self,
         id: u64,
+        request: &ClientRequest,
         unsent: VecDeque<(u64, SubRequest)>,
+        sub_requests: &mut SubRequests,
         now: Time,
         out: &mut Vec<Effect>,
-    ) {
-        let request = &self.in_flight[&id];
+    ) -> bool {
         let request_bytes = request.body.len() + unsent.len() * size_of::<SubRequest>();
         let origin = request.opened_by.origin;
-        let own = self
-            .reads
-            .request_bytes_of
-            .get(&origin)
-            .map_or(0, |own| *own);
-        if self.reads.request_bytes + own + request_bytes > limits::READ_REQUEST_BYTES_MAX
+        let own = self.request_bytes_of.get(&origin).map_or(0, |own| *own);
+        if self.request_bytes + own + request_bytes > limits::READ_REQUEST_BYTES_MAX
             && request_bytes > limits::READ_SMALL_BYTES
-            && self.place.is_some()
+            && sub_requests.routing.own.is_some()
         {
             // A gateway's client repeats a request that gets no reply.
-            return self.refuse_read(id);
+            return false;
         }
-        self.reads.request_bytes += request_bytes;
-        self.reads
-            .request_bytes_of
-            .insert(origin, own + request_bytes);
+        self.request_bytes += request_bytes;
+        self.request_bytes_of.insert(origin, own + request_bytes);
         let costs = unsent
             .iter()
             .map(|(_, one)| ledger::ledger::query_cost(one.operation, &one.body).reply_bytes_max);
@@ -152,78 +142,102 @@ impl Coordinator {
             window: 0,
             new_bytes: 0,
         };
-        self.reads.all.insert(id, read);
-        if self.reads.reserve(id, self.reads.waiting.is_empty()) {
-            return self.send_parts(id, self.reads.all[&id].window, now, out);
+        self.all.insert(id, read);
+        self.start_or_queue(id, sub_requests, now, out);
+        true
+    }
+
+    fn start_or_queue(
+        &mut self,
+        id: u64,
+        sub_requests: &mut SubRequests,
+        now: Time,
+        out: &mut Vec<Effect>,
+    ) {
+        match self.reserve(id, self.waiting.is_empty()) {
+            true => self.send_parts(id, self.all[&id].window, sub_requests, now, out),
+            false => self.waiting.push_back(id),
         }
-        self.reads.waiting.push_back(id);
     }
 
     /// Sends up to `count` further sub-requests of a read.
-    fn send_parts(&mut self, id: u64, count: usize, now: Time, out: &mut Vec<Effect>) {
+    fn send_parts(
+        &mut self,
+        id: u64,
+        count: usize,
+        sub_requests: &mut SubRequests,
+        now: Time,
+        out: &mut Vec<Effect>,
+    ) {
         for _ in 0..count {
-            let read = self.reads.all.get_mut(&id);
+            let read = self.all.get_mut(&id);
             let Some((id, mut sub_request)) = read.and_then(|read| read.unsent.pop_front()) else {
                 return;
             };
             sub_request.began_at = now;
-            self.sub_requests.insert(id, sub_request);
-            self.ask(id, now, out);
+            sub_requests.begin(id, sub_request, 0, now, out);
         }
     }
 
     /// Moves the window of a read on after an answer of this size that was not its last one. Does
     /// nothing for other requests.
-    pub(super) fn part_read(&mut self, id: u64, bytes: usize, now: Time, out: &mut Vec<Effect>) {
-        let Some(read) = self.reads.all.get_mut(&id) else {
+    pub(super) fn part_done(
+        &mut self,
+        id: u64,
+        request: &mut ClientRequest,
+        bytes: usize,
+        sub_requests: &mut SubRequests,
+        now: Time,
+        out: &mut Vec<Effect>,
+    ) {
+        let Some(read) = self.all.get_mut(&id) else {
             return;
         };
         read.new_bytes += bytes;
         if read.new_bytes >= TRIM_BYTES {
             read.new_bytes = 0;
-            self.in_flight.get_mut(&id).expect("it is under way").trim();
+            request.trim();
         }
-        self.send_parts(id, 1, now, out);
+        self.send_parts(id, 1, sub_requests, now, out);
     }
 
     /// Frees what a client request has reserved, if it is a read, and cancels those of its
     /// sub-requests that are in flight.
-    pub(super) fn end_read(&mut self, id: u64, sub_requests: &[u64]) {
-        let Some(read) = self.reads.all.remove(&id) else {
+    pub(super) fn end(&mut self, id: u64, parts: &[u64], sub_requests: &mut SubRequests) {
+        let Some(read) = self.all.remove(&id) else {
             return;
         };
-        self.reads.request_bytes -= read.request_bytes;
+        self.request_bytes -= read.request_bytes;
         let origin = read.connection.origin;
-        match self.reads.request_bytes_of.get_mut(&origin) {
+        match self.request_bytes_of.get_mut(&origin) {
             Some(own) if *own > read.request_bytes => *own -= read.request_bytes,
-            _ => _ = self.reads.request_bytes_of.remove(&origin),
+            _ => _ = self.request_bytes_of.remove(&origin),
         }
         if read.window == 0 {
-            return self.reads.waiting.retain(|other| *other != id);
+            return self.waiting.retain(|other| *other != id);
         }
-        for &sub_request in sub_requests {
-            self.ask_about(sub_request, CANCEL);
+        for &part in parts {
+            send_about(part, CANCEL, sub_requests);
         }
-        let reads = &mut self.reads;
-        reads.windows -= read.window;
-        reads.bytes -= read.bytes(read.window);
-        match reads.running.get_mut(&read.connection) {
+        self.windows -= read.window;
+        self.bytes -= read.bytes(read.window);
+        match self.running.get_mut(&read.connection) {
             Some(count) if *count > 1 => *count -= 1,
-            _ => _ = reads.running.remove(&read.connection),
+            _ => _ = self.running.remove(&read.connection),
         }
-        reads.has_ended = !reads.waiting.is_empty();
+        self.has_ended = !self.waiting.is_empty();
     }
 
-    /// Sends the messages in the outbox, and begins the waiting reads that now fit.
-    pub(super) fn continue_reads(&mut self, now: Time, out: &mut Vec<Effect>) {
-        out.append(&mut self.reads.outbox);
-        if !std::mem::take(&mut self.reads.has_ended) {
-            return;
-        }
-        for id in std::mem::take(&mut self.reads.waiting) {
-            match self.reads.reserve(id, self.reads.waiting.is_empty()) {
-                true => self.send_parts(id, self.reads.all[&id].window, now, out),
-                false => self.reads.waiting.push_back(id),
+    /// Begins the waiting reads that fit, if another has ended.
+    pub(super) fn resume(
+        &mut self,
+        sub_requests: &mut SubRequests,
+        now: Time,
+        out: &mut Vec<Effect>,
+    ) {
+        if std::mem::take(&mut self.has_ended) {
+            for id in std::mem::take(&mut self.waiting) {
+                self.start_or_queue(id, sub_requests, now, out);
             }
         }
     }
@@ -232,86 +246,98 @@ impl Coordinator {
     fn read_sent_at(&self, sub_request: &SubRequest) -> Option<Time> {
         match sub_request.state {
             SubRequestState::Asked(_, at) => {
-                (self.reads.all.contains_key(&sub_request.in_flight)).then_some(at)
+                self.all.contains_key(&sub_request.in_flight).then_some(at)
             }
             SubRequestState::Waits(_) => None,
         }
     }
 
     /// Probes the reads that have been silent for a while.
-    pub(super) fn probe_reads(&mut self, now: Time) {
-        (self.reads.probed).retain(|id, _| self.sub_requests.contains_key(id));
-        if self.reads.all.is_empty() {
+    pub(super) fn probe(&mut self, sub_requests: &mut SubRequests, now: Time) {
+        self.probed
+            .retain(|id, _| sub_requests.all.contains_key(id));
+        if self.all.is_empty() {
             return;
         }
         let is_silent = |(&id, sub_request): (&u64, &SubRequest)| {
-            let probed_at = self.reads.probed.get(&id).map(|one| one.asked_at);
+            let probed_at = self.probed.get(&id).map(|one| one.asked_at);
             let since = self
                 .read_sent_at(sub_request)?
                 .max(probed_at.unwrap_or_default());
             (now.since(since) >= limits::PROBE_NS).then_some(id)
         };
-        let silent: Vec<u64> = self.sub_requests.iter().filter_map(is_silent).collect();
+        let silent: Vec<u64> = sub_requests.all.iter().filter_map(is_silent).collect();
         for id in silent {
-            self.reads.probed.entry(id).or_default().asked_at = now;
-            self.ask_about(id, PROBE);
+            self.probed.entry(id).or_default().asked_at = now;
+            send_about(id, PROBE, sub_requests);
         }
     }
 
     /// Cancels a sub-request that will be sent again, if it is a read.
-    pub(super) fn cancel_if_read(&mut self, id: u64) {
-        if self.read_sent_at(&self.sub_requests[&id]).is_some() {
-            self.ask_about(id, CANCEL);
+    pub(super) fn cancel(&self, id: u64, sub_requests: &mut SubRequests) {
+        if self.read_sent_at(&sub_requests.all[&id]).is_some() {
+            send_about(id, CANCEL, sub_requests);
         }
-    }
-
-    /// Queues a request to the group `PROBE` or `CANCEL`, if the sub-request is in flight.
-    fn ask_about(&mut self, id: u64, group: u64) {
-        let Some(sub_request) = self.sub_requests.get(&id) else {
-            return;
-        };
-        let SubRequestState::Asked(place, at) = sub_request.state else {
-            return;
-        };
-        let bit = if group == PROBE {
-            PROBE_BIT
-        } else {
-            CANCEL_BIT
-        };
-        self.reads.outbox.push(Effect::Ask {
-            place,
-            core: self.core_of(sub_request.group),
-            head: reads::about(&sub_request.head(id, at), group, id | bit),
-            body: Bytes::new(),
-            crc: crc(&[]),
-        });
     }
 
     /// Handles a core's answer that says nothing about a group: that to a probe or a cancellation,
     /// or the refusal of an earlier attempt at a read. Returns false for any other answer.
-    pub(super) fn heard_about_read(&mut self, head: &ReplyHead, body: &[u8], now: Time) -> bool {
+    pub(super) fn take_answer(
+        &mut self,
+        head: &ReplyHead,
+        body: &[u8],
+        sub_requests: &SubRequests,
+        now: Time,
+    ) -> bool {
         if head.status == Status::Ok && !matches!(head.group, PROBE | CANCEL) {
             return false;
         }
         let id = head.id & !(PROBE_BIT | CANCEL_BIT);
-        let sub_request = self.sub_requests.get(&id);
+        let sub_request = sub_requests.all.get(&id);
         let sent_at = sub_request.and_then(|one| self.read_sent_at(one));
         if head.group == PROBE && sent_at == Some(Time(head.sent_at)) && body == IN_PROGRESS {
-            self.reads.probed.entry(id).or_default().confirmed_at = now;
+            self.probed.entry(id).or_default().confirmed_at = now;
         }
         matches!(head.group, PROBE | CANCEL) || sent_at.is_some_and(|at| head.sent_at < at.0)
     }
 
     /// Returns whether this client's request is a read that a core has recently confirmed to be in
     /// progress.
-    pub(super) fn is_reading_for(&self, client: u128, now: Time) -> bool {
+    pub(super) fn is_reading_for(
+        &self,
+        client: u128,
+        sub_requests: &SubRequests,
+        now: Time,
+    ) -> bool {
         let is_confirmed = |(id, probed): (&u64, &Probed)| {
-            let asker = self.sub_requests.get(id).map(|one| one.asker.0);
+            let asker = sub_requests.all.get(id).map(|one| one.asker.0);
             asker == Some(client) && now < probed.confirmed_at.plus(limits::PATIENCE_NS)
         };
         let confirmed = |(_, probed): &(&u64, &Probed)| probed.confirmed_at > Time(0);
-        self.reads.probed.iter().filter(confirmed).any(is_confirmed)
+        self.probed.iter().filter(confirmed).any(is_confirmed)
     }
+}
+
+/// Queues a request to the group `PROBE` or `CANCEL`, if the sub-request is in flight.
+fn send_about(id: u64, group: u64, sub_requests: &mut SubRequests) {
+    let Some(sub_request) = sub_requests.all.get(&id) else {
+        return;
+    };
+    let SubRequestState::Asked(place, at) = sub_request.state else {
+        return;
+    };
+    let bit = if group == PROBE {
+        PROBE_BIT
+    } else {
+        CANCEL_BIT
+    };
+    sub_requests.outbox.push(Effect::Ask {
+        place,
+        core: sub_requests.routing.core_of(sub_request.group),
+        head: reads::about(&sub_request.head(id, at), group, id | bit),
+        body: Bytes::new(),
+        crc: crc(&[]),
+    });
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use shard::shard::orders::{NODES, Nodes};
 
 use crate::client::members;
 use crate::config::{Layout, NodeAddress};
-use crate::service::gateway::coordinator::{Coordinator, Effect};
+use crate::service::gateway::coordinator::Effect;
 use crate::service::gateway::limits;
 
 /// The first node index for nodes that are not in the layout. It lies beyond the indexes of other
@@ -219,17 +219,10 @@ impl Roster {
 
     /// Notes that a node has answered at an address. A node that was unknown counts as a member
     /// until a core lists the members.
-    fn node_found(&mut self, node: &NodeAddress) {
+    pub(super) fn node_found(&mut self, node: &NodeAddress) {
         let is_new = self.known.iter().all(|known| known.id != node.id);
         let place = self.locate(node.id, node.address);
         self.present.extend(place.filter(|_| is_new));
-    }
-}
-
-impl Coordinator {
-    /// Notes that a client's search has found a node. The caller must then call `take_found`.
-    pub(crate) fn node_found(&mut self, node: &NodeAddress) {
-        self.roster.node_found(node);
     }
 }
 

@@ -8,7 +8,8 @@ use raft::ids::Time;
 use transaction::address;
 
 use super::Coordinator;
-use super::client_request::{SubRequest, SubRequestState};
+use super::plan::Ask;
+use super::sub_requests::SubRequest;
 use crate::config::Layout;
 use crate::service::gateway::counters::Counters;
 
@@ -20,22 +21,16 @@ fn a_region_answers_for_its_own_groups_only() {
     let mut coordinator = Coordinator::new(layout, 0, Arc::<Counters>::default());
     let (home, abroad) = (0, address::of(49, 0));
     for (id, group) in [(1, home), (2, abroad)] {
-        let sub_request = SubRequest {
-            in_flight: 7,
-            part: 0,
+        let ask = Ask {
             group,
             operation: 0,
-            consistency: Consistency::Linearizable,
-            asker: (0, 0),
             body: Bytes::new(),
-            crc: 0,
-            tries: 0,
-            refusals: 0,
-            may_join: false,
-            began_at: Time(0),
-            state: SubRequestState::Asked(0, Time(0)),
         };
-        coordinator.sub_requests.insert(id, sub_request);
+        let sub_request = SubRequest {
+            in_flight: 7,
+            ..SubRequest::new(ask, Time(0))
+        };
+        coordinator.sub_requests.all.insert(id, sub_request);
     }
     let mut effects = Vec::new();
     let mut answer = |from: u32, id: u64, status: Status| {
@@ -50,7 +45,7 @@ fn a_region_answers_for_its_own_groups_only() {
         };
         let head = head.reply(status);
         coordinator.answer(from, &head, Bytes::new(), Time(1), &mut effects);
-        let mut open: Vec<u64> = coordinator.sub_requests.keys().copied().collect();
+        let mut open: Vec<u64> = coordinator.sub_requests.all.keys().copied().collect();
         open.sort_unstable();
         open
     };

@@ -14,14 +14,14 @@
 use bytes::Bytes;
 use ledger::status::CreateResult;
 use net::tigerbeetle::batches::{self, Batches};
-use raft::ids::Time;
 use raft::levels::ORIGINS_LEVEL;
 use transaction::mutants::{Mutant, is_planted};
 use zerocopy::IntoBytes;
 
 use crate::service::gateway::coordinator::client_request::ClientRequest;
 use crate::service::gateway::coordinator::plan::Phase;
-use crate::service::gateway::coordinator::{Coordinator, Effect};
+use crate::service::gateway::coordinator::routing::Routing;
+use crate::service::gateway::coordinator::sub_requests::SubRequest;
 use crate::service::gateway::once::LEDGER_ONCE;
 use crate::service::gateway::origins::Origin;
 use crate::service::gateway::route::Chains;
@@ -74,75 +74,46 @@ impl ClientRequest {
         batches::close(&mut results, 0, &counts, size_of::<CreateResult>());
         Some(results.into())
     }
-}
 
-impl Coordinator {
-    /// Returns how a request's chains over several groups are executed. Below level 6, a gateway of an
+    /// Returns how the request's chains over several groups are executed. Below level 6, a gateway of an
     /// earlier release may be running them for the same request.
-    pub(super) fn chains_of(&self, request: &ClientRequest) -> Chains {
-        let is_alone = self.place.is_none() && request.has_intents();
-        match request.request.parent {
+    pub(super) fn chains(&self, routing: &Routing) -> Chains {
+        let is_alone = routing.own.is_none() && self.has_intents();
+        match self.request.parent {
             WITHOUT_SESSION => Chains::AllTransactions,
             _ if is_planted(Mutant::ChainsKeepSession) => Chains::AfterParts,
-            OF_LEDGER_CLIENT if is_alone || request.level >= Some(ORIGINS_LEVEL.into()) => {
+            OF_LEDGER_CLIENT if is_alone || self.level >= Some(ORIGINS_LEVEL.into()) => {
                 Chains::HandedBack
             }
             _ => Chains::AfterParts,
         }
     }
 
-    /// Handles an answer which says that a copy of the sub-request `id` was not executed. `is_held`
-    /// is true if only some of its events have to wait. It is then withdrawn if it may be, and is
-    /// otherwise repeated later.
-    pub(super) fn wait_or_withdraw(
-        &mut self,
-        id: u64,
-        is_held: bool,
-        now: Time,
-        out: &mut Vec<Effect>,
-    ) {
-        let sub_request = self.sub_requests.get_mut(&id).expect("it was answered");
-        sub_request.refusals += 1;
-        let (request, part) = (sub_request.in_flight, sub_request.part);
-        let is_only_copy = self.place.is_none() && sub_request.refusals == sub_request.tries
-            || is_planted(Mutant::WithdrawnUnfenced);
-        let withdrawn = (self.in_flight.get(&request))
-            .filter(|request| is_held && self.may_withdraw(request))
-            .and_then(|request| Some((request.withdrawn(part)?, request.shape().event_bytes)));
-        match withdrawn {
-            None => self.ask_later(id, now),
-            Some((results, _)) if is_only_copy => {
-                self.forget(&[id]);
-                self.keep_answer(request, part, results, now, out);
-            }
-            Some((_, event_bytes)) => self.replace_by_empty_part(id, event_bytes, now),
-        }
-    }
-
-    /// Returns whether a request's parts may be handed back. They may not if the coordinator runs the
+    /// Returns whether the request's parts may be handed back. They may not if the coordinator runs the
     /// request's chains itself, because those chains must be executed after the parts.
-    fn may_withdraw(&self, request: &ClientRequest) -> bool {
+    pub(super) fn may_withdraw(&self) -> bool {
         let has_chains =
-            matches!(&request.phase, Phase::Spread(spread) if !spread.crossings.is_empty());
-        request.is_of_ledger_client() && !has_chains
+            matches!(&self.phase, Phase::Spread(spread) if !spread.crossings.is_empty());
+        self.is_of_ledger_client() && !has_chains
+    }
+}
+
+impl SubRequest {
+    /// Returns true if no copy of this part can still be executed.
+    pub(super) fn is_refused_everywhere(&self, routing: &Routing) -> bool {
+        routing.own.is_none() && self.refusals == self.tries
+            || is_planted(Mutant::WithdrawnUnfenced)
     }
 
-    fn replace_by_empty_part(&mut self, id: u64, event_bytes: usize, now: Time) {
-        let sub_request = self.sub_requests.get_mut(&id).expect("it was answered");
+    /// Replaces the part by an empty one. Returns false if it was empty already.
+    pub(super) fn make_empty(&mut self, event_bytes: usize) -> bool {
         let mut body = Vec::new();
         batches::close(&mut body, 0, &[0], event_bytes);
-        if LEDGER_ONCE
-            .iter()
-            .any(|once| once.told == sub_request.operation)
-        {
-            body.extend_from_slice(
-                &sub_request.body[sub_request.body.len() - size_of::<Origin>()..],
-            );
+        if LEDGER_ONCE.iter().any(|once| once.told == self.operation) {
+            body.extend_from_slice(&self.body[self.body.len() - size_of::<Origin>()..]);
         }
-        if sub_request.body == body {
-            return self.ask_later(id, now);
-        }
-        (sub_request.crc, sub_request.body) = (net::checksum::crc(&body), body.into());
-        self.ask_again(id, now);
+        let is_new = self.body != body;
+        (self.crc, self.body) = (net::checksum::crc(&body), body.into());
+        is_new
     }
 }

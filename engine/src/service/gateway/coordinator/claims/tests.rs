@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use ledger::filter::QueryFilter;
 use ledger::instruction::operation::{CLOSE_TIME, LOOKUP_ACCOUNTS, QUERY_TRANSFERS};
+use net::request::Status;
 use net::tigerbeetle::message::{Envelope, Request};
 use net::tigerbeetle::{Release, batches};
 use net::transport::ConnectionId;
@@ -14,6 +15,7 @@ use zerocopy::{FromZeros, IntoBytes};
 
 use super::*;
 use crate::config::{Layout, NodeAddress};
+use crate::service::gateway::coordinator::Coordinator;
 
 const SESSION: u32 = 5;
 
@@ -175,7 +177,7 @@ fn a_read_that_is_repeated_at_every_gateway_is_begun_once() {
         (cluster.readers(), &cluster.replied),
         (vec![1, 1], &vec![1])
     );
-    assert!(cluster.gateways.iter().all(|one| one.claims.is_empty()));
+    assert!(cluster.gateways.iter().all(|one| one.claims.0.is_empty()));
     cluster.query(2, 1, 2);
     assert_eq!(cluster.readers()[2..], [2, 2], "the next request");
 }

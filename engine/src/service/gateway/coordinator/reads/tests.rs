@@ -15,7 +15,7 @@ use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use super::*;
 use crate::config::{Layout, NodeAddress};
-use crate::service::gateway::coordinator::{IS_READING, READING};
+use crate::service::gateway::coordinator::{Coordinator, IS_READING, READING};
 
 const ENVELOPE: Envelope = Envelope {
     cluster: 1,
@@ -216,7 +216,7 @@ impl Reads {
 fn large_requests_to_read_never_stop_a_gateway_from_taking_others() {
     let mut rig = Rig::new(1);
     // The gateway of a single node needs no claims.
-    let mut layout = rig.coordinator.layout.clone();
+    let mut layout = rig.coordinator.sub_requests.routing.layout.clone();
     layout.nodes.truncate(1);
     rig.coordinator = Coordinator::new(layout, 0, Arc::default());
     // A filter with the limit 0 takes room, but no group is asked for it.
@@ -251,7 +251,7 @@ fn a_query_over_many_groups_keeps_only_the_rows_that_its_reply_can_have() {
         rig.answer(&read.reply(Status::Ok), rows.as_bytes());
         asked.extend(rig.asked(0));
         assert!(asked.len() * rows.as_bytes().len() <= limits::READ_WINDOW_BYTES);
-        let requests = rig.coordinator.in_flight.values();
+        let requests = rig.coordinator.requests.all.values();
         let kept = requests.flat_map(|one| one.answers.iter().flatten());
         assert!(kept.map(Bytes::len).sum::<usize>() <= KEPT_BYTES);
     }

@@ -1,0 +1,149 @@
+//! Tracks the groups' leaders, and chooses the node and the core for each try of a sub-request.
+//!
+//! - A sub-request goes to the last known leader of its group, and every answer names that leader.
+//! - The first try of a read may go to the own node instead; see [`super::stale_reads`].
+//! - A sub-request to another region goes to the peering port that has failed least recently.
+
+use net::demand::{Demand, Freshness};
+use net::request::{Consistency, ReplyHead, Status};
+use raft::ids::{GroupId, Time};
+use rustc_hash::FxHashMap;
+use shard::shard::reads::CLAIM;
+use transaction::address;
+use transaction::mutants::{Mutant, is_planted};
+
+use crate::config::Layout;
+use crate::service::gateway::coordinator::Effect;
+use crate::service::gateway::coordinator::roster::Roster;
+use crate::service::gateway::coordinator::sub_requests::{CALL, SubRequest, Target};
+use crate::service::region::abroad::Abroad;
+
+/// The node index of a sub-request for a region that the map lacks.
+pub(super) const NO_ROUTE: usize = usize::MAX;
+
+/// The number of tries after which a call no longer relies on the own node to name the leader.
+const TRIES_AT_OWN_NODE: u32 = 8;
+
+/// One coordinator's picture of the cluster and of other regions.
+#[derive(Debug)]
+pub(super) struct Routing {
+    pub(super) layout: Layout,
+    /// The index of the gateway's node in the layout, or `None` in a ledger client.
+    pub(super) own: Option<usize>,
+    pub(super) roster: Roster,
+    /// The routing state for remote regions, if the cluster is one of several.
+    pub(super) remote: Option<Abroad>,
+    /// Maps each group to the node index of its last known leader.
+    pub(super) leaders: FxHashMap<u64, usize>,
+    pub(super) view: u32,
+    /// The newest term of group 0.
+    term: u64,
+}
+
+impl Routing {
+    pub(super) fn new(layout: Layout, own: Option<usize>) -> Self {
+        Self {
+            roster: Roster::new(&layout, own),
+            layout,
+            own,
+            remote: None,
+            leaders: FxHashMap::default(),
+            view: 0,
+            term: 0,
+        }
+    }
+
+    /// Returns true if another node leads group 0, and TigerBeetle clients can address both that and the own.
+    pub(super) fn is_at_follower(&self) -> bool {
+        let is_listed = |node| self.roster.rank_of(node).is_some();
+        self.own.is_some_and(|own| {
+            let is_elsewhere =
+                |&leader: &usize| leader != own && is_listed(leader) && is_listed(own);
+            self.leaders.get(&0).is_some_and(is_elsewhere)
+        })
+    }
+
+    pub(super) fn note_leader(&mut self, head: &ReplyHead) {
+        let Some(leader) = self.roster.place_of_leader(head.leader) else {
+            if head.status == Status::NotLeader {
+                self.leaders.remove(&head.group);
+            }
+            return;
+        };
+        self.leaders.insert(head.group, leader);
+        if head.group == 0 && head.term >= self.term {
+            self.term = head.term;
+            self.view = self.roster.view(head.term, leader, self.view);
+        }
+    }
+
+    /// Returns the node for the next try of a sub-request, or [`NO_ROUTE`].
+    pub(super) fn node_for(&self, sub_request: &SubRequest, now: Time) -> usize {
+        let stale = sub_request.stale_ms().and(self.own);
+        match (
+            stale.or_else(|| self.node_for_call(sub_request)),
+            self.leaders.get(&sub_request.group),
+        ) {
+            (Some(node), _) => node,
+            // Every fourth attempt ignores the remembered leader, which may be out of date.
+            (None, Some(&leader)) if sub_request.tries % 4 != 3 => leader,
+            _ => self.candidate(sub_request, now),
+        }
+    }
+
+    /// Returns the node for a call within the cluster. Unless the leader is known, that is the own node,
+    /// because any other may be at a site that is dark.
+    fn node_for_call(&self, call: &SubRequest) -> Option<usize> {
+        let is_local_call = call.in_flight == CALL && address::cluster(call.group) == 0;
+        let own = self.own.filter(|_| is_local_call)?;
+        match (call.consistency, self.leaders.get(&call.group)) {
+            (Consistency::Local, _) => Some(own),
+            (_, Some(leader)) => Some(*leader),
+            (_, None) => {
+                let is_member = self.roster.members().contains(&own);
+                Some(own).filter(|_| is_member && call.tries < TRIES_AT_OWN_NODE)
+            }
+        }
+    }
+
+    fn candidate(&self, sub_request: &SubRequest, now: Time) -> usize {
+        let (group, tries) = (sub_request.group, sub_request.tries);
+        let remote = self.remote.as_ref().filter(|_| sub_request.is_remote());
+        match remote.and_then(|remote| remote.place_of(group, tries)) {
+            Some(port) => port,
+            None if sub_request.is_remote() && !is_planted(Mutant::UnroutedGoesHome) => NO_ROUTE,
+            None => self.roster.candidate(group, tries, now),
+        }
+    }
+
+    /// Returns the core that serves a group. A remote region's peering port counts as core 0.
+    pub(super) fn core_of(&self, group: u64) -> u16 {
+        match address::cluster(group) {
+            0 => self.layout.core_of(GroupId(group)),
+            _ => 0,
+        }
+    }
+
+    /// Returns the effect that sends a sub-request to this node.
+    pub(super) fn effect(
+        &self,
+        id: u64,
+        sub_request: &SubRequest,
+        node: usize,
+        now: Time,
+    ) -> Effect {
+        let mut head = sub_request.head(id, now);
+        if sub_request.target == Target::Claims {
+            head.group = CLAIM;
+        } else if let Some(bound_ms) = sub_request.stale_ms() {
+            head.group = Demand::Fresh(Freshness::WithinMs(bound_ms)).encode(head.group);
+        }
+        Effect::Ask {
+            place: node,
+            core: self.core_of(sub_request.group),
+            head,
+            body: sub_request.body.clone(),
+            crc: sub_request.crc,
+        }
+    }
+}
