@@ -34,7 +34,7 @@ use crate::runtime::descriptors;
 use crate::runtime::driver::gateway_channel::GatewayChannel;
 use crate::runtime::driver::{Build, CoreConfig};
 use crate::service::gateway::counters::Counters;
-use crate::service::gateway::{Gateway, Reach};
+use crate::service::gateway::{Gateway, GatewaySetup};
 use crate::storage::folder::Folder;
 use crate::telemetry::backup::BackupAge;
 use crate::telemetry::notices::{NoticeWriter, Notices, Severity};
@@ -232,17 +232,15 @@ impl Start<'_> {
         });
         let cores = Cores::start(options.io, configs.collect())?;
         let gateway = options.tigerbeetle.as_ref().map(|gateway| {
-            let (stopper, layout) = (cores.stopper(), (layout, Some(lookup)));
-            let reach = Reach::new(plan.abroad, self.stale_reads_ms);
-            Gateway::open_among(
-                (gateway, plan.of_gateway, reach),
-                layout,
-                node,
+            let setup = GatewaySetup {
+                security: plan.of_gateway,
+                remote: plan.abroad,
+                stale_reads_ms: self.stale_reads_ms,
+                lookup: Some(lookup),
                 awake_ns,
-                counters,
-                &channels,
-                stopper,
-            )
+            };
+            let stopper = cores.stopper();
+            Gateway::open_among(gateway, setup, layout, node, counters, &channels, stopper)
         });
         Ok(Node {
             gateway: gateway.transpose()?,

@@ -83,21 +83,15 @@ pub(crate) struct GatewaySecurity {
     pub(crate) users: Option<LocalUsers>,
 }
 
-/// The places beyond the groups' leaders at which a gateway executes requests.
+/// What a node adds to the options of its gateway.
 #[derive(Debug, Default)]
-pub(crate) struct Reach {
-    pub(crate) abroad: Option<Abroad>,
+pub(crate) struct GatewaySetup {
+    pub(crate) security: GatewaySecurity,
+    pub(crate) remote: Option<Abroad>,
     /// The bound on the staleness of reads, if the own node may answer them.
     pub(crate) stale_reads_ms: Option<u32>,
-}
-
-impl Reach {
-    pub(crate) const fn new(abroad: Option<Abroad>, stale_reads_ms: Option<u32>) -> Self {
-        Self {
-            abroad,
-            stale_reads_ms,
-        }
-    }
+    pub(crate) lookup: Option<Lookup>,
+    pub(crate) awake_ns: u64,
 }
 
 /// A running gateway. Dropping it stops the gateway and joins its threads.
@@ -125,26 +119,21 @@ impl Gateway {
         channels: &[GatewayChannel],
         stopper: Stopper,
     ) -> Result<Self, EngineError> {
-        let layout = (layout, None);
         options.check()?;
-        Self::open_among(
-            (options, GatewaySecurity::default(), Reach::default()),
-            layout,
-            node,
+        let setup = GatewaySetup {
             awake_ns,
-            counters,
-            channels,
-            stopper,
-        )
+            ..GatewaySetup::default()
+        };
+        Self::open_among(options, setup, layout, node, counters, channels, stopper)
     }
 
     /// Starts the gateway like `open`, optionally with TLS, other regions, and lookups of host
     /// names. The caller has already checked that the gateway may listen at its address.
     pub(crate) fn open_among(
-        (options, security, reach): (&GatewayOptions, GatewaySecurity, Reach),
-        (layout, lookup): (&Layout, Option<Lookup>),
+        options: &GatewayOptions,
+        mut setup: GatewaySetup,
+        layout: &Layout,
         node: NodeId,
-        awake_ns: u64,
         counters: Arc<Counters>,
         channels: &[GatewayChannel],
         stopper: Stopper,
@@ -166,16 +155,14 @@ impl Gateway {
         let (outlets, inlets): (Vec<_>, Vec<_>) =
             wakers.iter().cloned().map(acceptor::way_to).unzip();
         let listener = mio::net::TcpListener::from_std(listener);
-        let acceptor = Acceptor::new(listener, polls[0].registry(), security.users, outlets);
+        let users = setup.security.users.take();
+        let acceptor = Acceptor::new(listener, polls[0].registry(), users, outlets);
         let mut acceptor = Some(acceptor.map_err(failed)?);
         let place = layout.nodes.iter().position(|known| known.id == node.0);
         let common = Common {
             layout,
             place: place.expect("a folder's node is in its layout"),
-            reach,
-            tls: security.cores.zip(security.clients),
-            lookup,
-            awake_ns,
+            setup,
             counters: &counters,
             registrations: Arc::new(Registrations::of(wakers.clone())),
         };
@@ -194,7 +181,7 @@ impl Gateway {
                 // case.
                 lane.wakes_gateway(Wake::new(Arc::new(move || drop(waker.wake()))));
             }
-            let events = EventLoop::new(&common, poll, (acceptor.take(), inlet), &lanes);
+            let events = EventLoop::new(&common, poll, acceptor.take(), inlet, &lanes);
             gateway.spawn(events, stopper.clone()).map_err(failed)?;
         }
         Ok(gateway)

@@ -134,7 +134,7 @@ impl ClientConnections {
         registry: &Registry,
         now: Time,
     ) -> io::Result<()> {
-        self.admit(stream, (address, None), registry, now)
+        self.admit(stream, address, None, registry, now)
     }
 
     /// Acts as [`Self::accept`] for a connection whose `user` may have been checked. A stranger
@@ -142,7 +142,8 @@ impl ClientConnections {
     pub(crate) fn admit(
         &mut self,
         mut stream: TcpStream,
-        (address, user): (IpAddr, Option<Result<u32, Stranger>>),
+        address: IpAddr,
+        user: Option<Result<u32, Stranger>>,
         registry: &Registry,
         now: Time,
     ) -> io::Result<()> {

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use mio::{Events, Poll, Token};
 use net::tigerbeetle::message::Message;
-use net::tls::stream::Reception;
 use raft::ids::Time;
 
 use crate::config::Layout;
@@ -25,7 +24,7 @@ use crate::service::gateway::coordinator::{Coordinator, Effect};
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::registrations::Registrations;
 use crate::service::gateway::upstreams::{Question, Upstreams};
-use crate::service::gateway::{Reach, delegates, limits};
+use crate::service::gateway::{GatewaySetup, delegates, limits};
 use crate::telemetry::notices::Severity;
 
 /// The token of the waker by which other threads wake the gateway.
@@ -63,11 +62,7 @@ pub(super) struct Common<'a> {
     pub(super) layout: &'a Layout,
     /// The index of the gateway's node in the layout.
     pub(super) place: usize,
-    pub(super) reach: Reach,
-    /// The TLS configuration for connections to other nodes, and for those from clients.
-    pub(super) tls: Option<(Reception, Reception)>,
-    pub(super) lookup: Option<Lookup>,
-    pub(super) awake_ns: u64,
+    pub(super) setup: GatewaySetup,
     pub(super) counters: &'a Arc<Counters>,
     pub(super) registrations: Arc<Registrations>,
 }
@@ -76,16 +71,18 @@ impl EventLoop {
     pub(super) fn new(
         common: &Common,
         poll: Poll,
-        (acceptor, inlet): (Option<Acceptor>, Inlet),
+        acceptor: Option<Acceptor>,
+        inlet: Inlet,
         channels: &[GatewayChannel],
     ) -> Self {
         let (layout, place, counters) = (common.layout, common.place, common.counters);
+        let (setup, security) = (&common.setup, &common.setup.security);
         let mut upstreams = Upstreams::with_channels(layout, 0, place, channels);
-        if let Some(abroad) = &common.reach.abroad {
+        if let Some(abroad) = &setup.remote {
             upstreams.reach(abroad);
         }
         let mut connections = ClientConnections::new(CLIENTS, Arc::clone(counters));
-        if let Some((cores, clients)) = common.tls.clone() {
+        if let Some((cores, clients)) = security.cores.clone().zip(security.clients.clone()) {
             upstreams.secure(cores);
             connections.secure(clients);
         }
@@ -93,11 +90,8 @@ impl EventLoop {
         Self {
             connections,
             coordinator: coordinator
-                .sharing(
-                    Arc::clone(&common.registrations),
-                    common.reach.abroad.clone(),
-                )
-                .with_stale_reads(common.reach.stale_reads_ms),
+                .sharing(Arc::clone(&common.registrations), setup.remote.clone())
+                .with_stale_reads(setup.stale_reads_ms),
             poll,
             acceptor,
             inlet,
@@ -108,8 +102,8 @@ impl EventLoop {
             effects: Vec::new(),
             swept_at: SystemClock.now(),
             counters: Arc::clone(counters),
-            busy_poll: BusyPoll::new(common.awake_ns),
-            lookup: common.lookup.clone(),
+            busy_poll: BusyPoll::new(setup.awake_ns),
+            lookup: setup.lookup.clone(),
         }
     }
 
@@ -292,9 +286,9 @@ impl EventLoop {
         if let Some(acceptor) = &mut self.acceptor {
             acceptor.accept(self.counters.is_withheld());
         }
-        while let Some((stream, from)) = self.inlet.take() {
+        while let Some((stream, (address, user))) = self.inlet.take() {
             // A connection that the kernel refuses to poll is dropped.
-            drop((self.connections).admit(stream, from, self.poll.registry(), now));
+            drop((self.connections).admit(stream, address, user, self.poll.registry(), now));
         }
         self.inlet.has_open(self.connections.open());
     }

@@ -59,7 +59,7 @@ impl Cluster {
         }
     }
 
-    fn send(&mut self, gateway: usize, origin: u32, (number, operation): (u32, u8), body: Vec<u8>) {
+    fn send(&mut self, gateway: usize, origin: u32, number: u32, operation: u8, body: Vec<u8>) {
         // With this view, no gateway leaves the request to the leader's.
         let envelope = Envelope {
             cluster: 1,
@@ -88,13 +88,13 @@ impl Cluster {
         filter.limit = 1.into();
         let mut body = filter.as_bytes().to_vec();
         batches::close(&mut body, 0, &[1], size_of::<QueryFilter>());
-        self.send(gateway, origin, (number, QUERY_TRANSFERS), body);
+        self.send(gateway, origin, number, QUERY_TRANSFERS, body);
     }
 
     fn look_up(&mut self, gateway: usize, ids: usize) {
         let mut body = vec![1; 16 * ids];
         batches::close(&mut body, 0, &[ids as u16], 16);
-        self.send(gateway, 1, (1, LOOKUP_ACCOUNTS), body);
+        self.send(gateway, 1, 1, LOOKUP_ACCOUNTS, body);
     }
 
     fn carry_out(&mut self, gateway: usize, mut effects: Vec<Effect>) {

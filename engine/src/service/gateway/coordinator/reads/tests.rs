@@ -63,7 +63,8 @@ impl Rig {
     /// Sends a request of a client, in which each element is a batch.
     fn request<T: IntoBytes + zerocopy::Immutable>(
         &mut self,
-        (place, client): (u32, u128),
+        place: u32,
+        client: u128,
         operation: u8,
         elements: &[T],
     ) {
@@ -127,7 +128,7 @@ impl Rig {
 #[test]
 fn a_slow_read_is_not_sent_again_while_its_core_works_on_it() {
     let mut rig = Rig::new(1);
-    rig.request((0, 1), QUERY_TRANSFERS, &[newest(1)]);
+    rig.request(0, 1, QUERY_TRANSFERS, &[newest(1)]);
     let (place, read) = rig.asked(0)[0];
     let mut elsewhere = RequestHead::default().reply(Status::NotLeader);
     elsewhere.leader = 2;
@@ -149,7 +150,7 @@ fn a_read_that_no_core_confirms_is_cancelled_and_then_sent_once_more() {
     // An older version does not know the group of a probe.
     for status in [Status::Ok, Status::UnknownGroup] {
         let mut rig = Rig::new(1);
-        rig.request((0, 1), QUERY_TRANSFERS, &[newest(1)]);
+        rig.request(0, 1, QUERY_TRANSFERS, &[newest(1)]);
         let (place, read) = rig.asked(0)[0];
         let (_, probe) = rig.asked(limits::PROBE_NS)[0];
         rig.answer(&probe.reply(status), &[]);
@@ -166,7 +167,7 @@ fn a_read_that_no_core_confirms_is_cancelled_and_then_sent_once_more() {
 #[test]
 fn the_reads_of_a_client_that_has_gone_are_cancelled() {
     let mut rig = Rig::new(2);
-    rig.request((0, 1), QUERY_TRANSFERS, &[newest(8_000)]);
+    rig.request(0, 1, QUERY_TRANSFERS, &[newest(8_000)]);
     let cancel = |(place, read): (usize, RequestHead)| {
         (place, reads::about(&read, CANCEL, read.id | CANCEL_BIT))
     };
@@ -186,12 +187,12 @@ fn a_flood_of_reads_leaves_room_for_writes_and_for_other_readers() {
     ] {
         let mut rig = Rig::new(2);
         for client in 1..=60 {
-            rig.request((0, client), QUERY_TRANSFERS, &filters);
+            rig.request(0, client, QUERY_TRANSFERS, &filters);
         }
         let mut asked = rig.asked(0);
         assert!((most - 2..=most).contains(&asked.len()), "{}", asked.len());
-        rig.request((1, 100), QUERY_TRANSFERS, &filters);
-        rig.request((0, 101), CREATE_TRANSFERS, &[Transfer::new(1, 1, 1)]);
+        rig.request(1, 100, QUERY_TRANSFERS, &filters);
+        rig.request(0, 101, CREATE_TRANSFERS, &[Transfer::new(1, 1, 1)]);
         let clients: Vec<u128> = rig.asked(0).iter().map(|(_, head)| head.client).collect();
         assert_eq!(clients, [100, 101]);
         while !asked.is_empty() {
@@ -223,13 +224,13 @@ fn large_requests_to_read_never_stop_a_gateway_from_taking_others() {
     let mut filters = vec![AccountFilter::new_zeroed(); 8_000];
     filters[0].limit = 1.into();
     for client in 1..300 {
-        rig.request((client as u32, client), GET_ACCOUNT_TRANSFERS, &filters);
+        rig.request(client as u32, client, GET_ACCOUNT_TRANSFERS, &filters);
         assert!(rig.coordinator.has_room());
     }
     assert!((50..75).contains(&rig.asked(0).len()));
-    rig.request((0, 300), GET_ACCOUNT_TRANSFERS, &filters[..1]);
+    rig.request(0, 300, GET_ACCOUNT_TRANSFERS, &filters[..1]);
     assert_eq!(rig.asked(0).len(), 1, "a small read");
-    rig.request((1_000, 301), GET_ACCOUNT_TRANSFERS, &filters);
+    rig.request(1_000, 301, GET_ACCOUNT_TRANSFERS, &filters);
     assert_eq!(rig.asked(0).len(), 1, "a large read from another origin");
     (0..=1_000).for_each(|place| rig.coordinator.gone(connection(place)));
     assert!(rig.coordinator.reads.request_bytes_of.is_empty());
@@ -240,7 +241,7 @@ fn a_query_over_many_groups_keeps_only_the_rows_that_its_reply_can_have() {
     const GROUPS: u64 = 24;
     const LIMIT: u64 = 4_000;
     let mut rig = Rig::new(GROUPS);
-    rig.request((0, 1), QUERY_TRANSFERS, &[newest(LIMIT as u32)]);
+    rig.request(0, 1, QUERY_TRANSFERS, &[newest(LIMIT as u32)]);
     let mut asked = VecDeque::from(rig.asked(0));
     while let Some((_, read)) = asked.pop_front() {
         let row = |at: u64| Transfer {
