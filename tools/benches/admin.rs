@@ -182,7 +182,7 @@ fn main() -> Outcome<()> {
         for head in bad.iter().cycle().take_while(|_| !is_over.load(Relaxed)) {
             assert!(
                 node.send(head)
-                    .is_ok_and(|answer| answer.starts_with("HTTP/1.1 4"))
+                    .is_ok_and(|answer| answer.get(9..10) == Some("4"))
             );
         }
     })?;

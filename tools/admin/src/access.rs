@@ -1,4 +1,4 @@
-//! Parses the head of an HTTP request to the admin port, and decides whether to answer it.
+//! Decides whether the admin port answers an HTTP request.
 //!
 //! - Only GET and HEAD requests without a body are accepted.
 //! - The `Host` header must be an IP address, `localhost` or a configured name. This prevents DNS
@@ -12,6 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 
 /// The maximum size of a request's head, which is its first line and its headers.
 pub(crate) const HEAD_BYTES_MAX: usize = 8 << 10;
+pub(crate) const HEADERS_MAX: usize = 64;
 
 /// The access rules of the admin port: an optional token, and the allowed host names.
 #[derive(Clone, Debug, Default)]
@@ -73,7 +74,7 @@ impl Access {
     /// # Errors
     /// Returns the response to send if the request is malformed or not allowed.
     pub fn admit<'a>(&self, head: &'a [u8]) -> Result<Option<Request<'a>>, Refusal> {
-        let mut fields = [httparse::EMPTY_HEADER; 64];
+        let mut fields = [httparse::EMPTY_HEADER; HEADERS_MAX];
         let mut request = httparse::Request::new(&mut fields);
         match request.parse(head) {
             Ok(httparse::Status::Complete(_)) => {}
@@ -83,14 +84,23 @@ impl Access {
             }
             Err(_) => return Err(MALFORMED),
         }
-        let field = |name: &str| {
-            let found = request
-                .headers
-                .iter()
-                .find(|field| field.name.eq_ignore_ascii_case(name))?;
-            Some(str::from_utf8(found.value).unwrap_or_default())
+        let header = |name: &str| {
+            let mut all = request.headers.iter();
+            Some(all.find(|one| one.name.eq_ignore_ascii_case(name))?.value)
         };
-        if !matches!(request.method, Some("GET" | "HEAD")) {
+        let (method, target) = (request.method.unwrap_or(""), request.path.unwrap_or(""));
+        self.check(method, target, header).map(Some)
+    }
+
+    /// Checks a parsed request. `header` returns the first value of the header with a lowercase name.
+    pub(crate) fn check<'a>(
+        &self,
+        method: &str,
+        target: &'a str,
+        header: impl Fn(&str) -> Option<&'a [u8]>,
+    ) -> Result<Request<'a>, Refusal> {
+        let field = |name| Some(str::from_utf8(header(name)?).unwrap_or_default());
+        if !matches!(method, "GET" | "HEAD") {
             return Err(METHOD);
         }
         if field("transfer-encoding").is_some()
@@ -98,7 +108,6 @@ impl Access {
         {
             return Err(MALFORMED);
         }
-        let target = request.path.unwrap_or_default();
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         match self.token {
             _ if matches!(path, "/live" | "/ready") => {}
@@ -108,7 +117,7 @@ impl Access {
             None if field("host").is_some_and(|host| !self.is_own(host)) => return Err(HOST),
             Some(_) | None => {}
         }
-        Ok(Some(Request { path, query }))
+        Ok(Request { path, query })
     }
 
     fn is_own(&self, host: &str) -> bool {

@@ -1,5 +1,5 @@
-//! The HTTP server of the admin port. It runs on one thread, answers one request per connection,
-//! and limits every resource that a client can use.
+//! Serves the admin port with hyper, on one thread. It answers one request per connection, and
+//! limits every resource that a client can use.
 //!
 //! - At the limit of connections, a new one replaces the oldest. A probe needs its place only for a
 //!   moment, so no number of silent connections keeps it waiting.
@@ -9,21 +9,29 @@
 //!   and `/ready` are exempt from that limit, and so is `/profile`, of which only one runs at a time.
 
 use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::os::fd::AsFd;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex};
-use std::task::Poll;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use engine::clock::SystemClock;
+use futures_lite::future;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
 use rustix::time::ClockId;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Sleep, sleep, timeout};
 
-use crate::access::{HEAD_BYTES_MAX, Request};
+use crate::access::{HEAD_BYTES_MAX, HEADERS_MAX, Request};
 use crate::metrics::cpu_ns;
 use crate::routes::{self, Response};
 use crate::service::{State, spawn};
@@ -46,10 +54,8 @@ const RESERVE_LIMIT: Duration = Duration::from_secs(1);
 const PRICE: u64 = 50;
 const CREDIT_NS: u64 = 5 * SECOND;
 
-const FIELDS: &str = "Connection: close\r\nAllow: GET, HEAD\r\nCache-Control: no-store\r\nX-Content-Type-Options: nosniff\r\n\
-    Referrer-Policy: no-referrer\r\nCross-Origin-Resource-Policy: same-origin\r\n\
-    Content-Security-Policy: default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
-    base-uri 'none'; form-action 'self'; frame-ancestors 'none'\r\n";
+const CONTENT_POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; \
+    connect-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
 
 /// A leaky-bucket rate limiter. It holds the time at which all work done so far will be paid off.
 #[derive(Debug, Default)]
@@ -78,7 +84,7 @@ pub(crate) fn start(listener: std::net::TcpListener, state: Arc<State>) -> io::R
 
 async fn accept(listener: TcpListener, state: Arc<State>) {
     let budget = Arc::<Mutex<Budget>>::default();
-    let mut open = VecDeque::<JoinHandle<io::Result<()>>>::new();
+    let mut open = VecDeque::<JoinHandle<()>>::new();
     let mut reserve = None;
     loop {
         for _ in 0..BURST {
@@ -100,7 +106,6 @@ async fn accept(listener: TcpListener, state: Arc<State>) {
                 oldest.abort();
             }
             let (state, budget) = (Arc::clone(&state), Arc::clone(&budget));
-            // A client that is gone or too slow gets no answer, so nobody reads the task's error.
             open.push_back(tokio::spawn(
                 async move { serve(stream, &state, &budget).await },
             ));
@@ -109,52 +114,93 @@ async fn accept(listener: TcpListener, state: Arc<State>) {
     }
 }
 
-async fn serve(mut stream: TcpStream, state: &State, budget: &Mutex<Budget>) -> io::Result<()> {
-    let access = lock(&state.watch).profile.access.clone();
-    let (mut head, mut length) = (vec![0; HEAD_BYTES_MAX], 0);
-    let read = async {
-        loop {
-            match stream.read(&mut head[length..]).await? {
-                0 => return Err(io::Error::from(io::ErrorKind::UnexpectedEof)),
-                more => length += more,
-            }
-            match access.admit(&head[..length]) {
-                // The pause keeps a head that arrives byte by byte from being parsed for each byte.
-                Ok(None) => sleep(10 * PAUSE).await,
-                _ => return Ok(()),
-            }
+async fn serve(mut stream: TcpStream, state: &State, budget: &Mutex<Budget>) {
+    let answered = &Notify::new();
+    let service = service_fn(move |request| async move {
+        let response = respond(request, state, budget).await;
+        answered.notify_one();
+        Ok::<_, Infallible>(response)
+    });
+    let (reader, writer) = stream.split();
+    let connection = http1::Builder::new()
+        .keep_alive(false)
+        .half_close(true)
+        .timer(TokioTimer::new())
+        .header_read_timeout(READ_LIMIT)
+        .max_buf_size(HEAD_BYTES_MAX)
+        .max_headers(HEADERS_MAX)
+        // `quorate profile` looks for `Content-Length` in this spelling.
+        .title_case_headers(true)
+        .serve_connection(
+            TokioIo::new(tokio::io::join(Paced(reader, None), writer)),
+            service,
+        );
+    // A request that hyper cannot parse is answered too.
+    let is_sent = async { connection.await.err().is_none_or(|error| error.is_parse()) };
+    let is_late = async {
+        answered.notified().await;
+        sleep(WRITE_LIMIT).await;
+        false
+    };
+    if future::or(is_sent, is_late).await {
+        // Drain the input first. Closing with unread bytes would reset the connection, and the client
+        // might lose the response.
+        let (mut rest, mut sink) = (stream.take(8 * HEAD_BYTES_MAX as u64), tokio::io::sink());
+        let _ = timeout(
+            Duration::from_secs(1),
+            tokio::io::copy(&mut rest, &mut sink),
+        )
+        .await;
+    }
+}
+
+/// A reader that pauses after each read, so that a head that arrives byte by byte costs little.
+struct Paced<R>(R, Option<Pin<Box<Sleep>>>);
+
+impl<R: AsyncRead + Unpin> AsyncRead for Paced<R> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        space: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if let Some(pause) = &mut self.1 {
+            ready!(pause.as_mut().poll(context));
         }
+        let read = ready!(Pin::new(&mut self.0).poll_read(context, space));
+        self.1 = Some(Box::pin(sleep(10 * PAUSE)));
+        Poll::Ready(read)
+    }
+}
+
+async fn respond(
+    request: hyper::Request<Incoming>,
+    state: &State,
+    budget: &Mutex<Budget>,
+) -> hyper::Response<String> {
+    let (head, _) = request.into_parts();
+    let target = head.uri.to_string();
+    let header = |name: &str| Some(head.headers.get(name)?.as_bytes());
+    let access = lock(&state.watch).profile.access.clone();
+    let Response { status, kind, body } = match access.check(head.method.as_str(), &target, header)
+    {
+        Ok(request) => answer(&request, state, budget).await,
+        Err((status, why)) => Response::plain(status, why),
     };
-    timeout(READ_LIMIT, read).await??;
-    let Response { status, kind, body } = match access.admit(&head[..length]).transpose() {
-        Some(Ok(request)) => answer(&request, state, budget).await,
-        Some(Err((status, why))) => Response::plain(status, why),
-        None => unreachable!("the head is complete"),
+    let response = hyper::Response::builder()
+        .status(&status[..3])
+        .header("content-type", format!("{kind}; charset=utf-8"))
+        .header("allow", "GET, HEAD")
+        .header("cache-control", "no-store")
+        .header("x-content-type-options", "nosniff")
+        .header("referrer-policy", "no-referrer")
+        .header("cross-origin-resource-policy", "same-origin")
+        .header("content-security-policy", CONTENT_POLICY);
+    let response = match &status[..3] {
+        "401" => response.header("www-authenticate", "Basic realm=\"Quorate\""),
+        "429" => response.header("retry-after", "1"),
+        _ => response,
     };
-    let more = match &status[..3] {
-        "401" => "WWW-Authenticate: Basic realm=\"Quorate\"\r\n",
-        "429" => "Retry-After: 1\r\n",
-        _ => "",
-    };
-    let (length, body) = (
-        body.len(),
-        if head.starts_with(b"HEAD ") {
-            ""
-        } else {
-            &body
-        },
-    );
-    let text = format!(
-        "HTTP/1.1 {status}\r\nContent-Type: {kind}; charset=utf-8\r\nContent-Length: {length}\r\n{FIELDS}{more}\r\n{body}"
-    );
-    timeout(WRITE_LIMIT, stream.write_all(text.as_bytes())).await??;
-    stream.shutdown().await?;
-    // Drain the input first. Closing with unread bytes would reset the connection, and the client
-    // might lose the response.
-    let mut rest = stream.take(8 * HEAD_BYTES_MAX as u64);
-    timeout(Duration::from_secs(1), rest.read_to_end(&mut head))
-        .await?
-        .map(drop)
+    response.body(body).expect("the head consists of constants")
 }
 
 async fn answer(request: &Request<'_>, state: &State, budget: &Mutex<Budget>) -> Response {

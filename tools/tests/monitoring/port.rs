@@ -50,7 +50,7 @@ fn the_port_only_reads_and_has_bounds() {
     const TOKEN: &str = "sixteen-letters-or-more";
     fs::write(base.path().join("token"), format!("\u{feff}{TOKEN}\r\n")).expect("a file");
     node.reload("#more", "admin_token_file = 'token'");
-    node.shows("/metrics", &["401", "WWW-Authenticate"]);
+    node.shows("/metrics", &["401", "Www-Authenticate"]);
     node.shows("/ready", &["200 OK"]);
     let page = until_has(&["admin_token_file", "200 OK"], || {
         ask("GET /node", &format!("Authorization: Bearer {TOKEN}"))
