@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use mio::{Events, Poll, Token};
 use net::tigerbeetle::message::Message;
-use net::tls::stream::Reception;
 use raft::ids::Time;
 
 use crate::config::Layout;
@@ -25,7 +24,8 @@ use crate::service::gateway::coordinator::{Coordinator, Effect};
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::registrations::Registrations;
 use crate::service::gateway::upstreams::{Question, Upstreams};
-use crate::service::gateway::{Reach, delegates, limits};
+use crate::service::gateway::{GatewaySetup, delegates, limits};
+use crate::telemetry::notices::Severity;
 
 /// The token of the waker by which other threads wake the gateway.
 pub(crate) const WAKER: Token = Token(usize::MAX - 1);
@@ -62,11 +62,7 @@ pub(super) struct Common<'a> {
     pub(super) layout: &'a Layout,
     /// The index of the gateway's node in the layout.
     pub(super) place: usize,
-    pub(super) reach: Reach,
-    /// The TLS configuration for connections to other nodes, and for those from clients.
-    pub(super) tls: Option<(Reception, Reception)>,
-    pub(super) lookup: Option<Lookup>,
-    pub(super) awake_ns: u64,
+    pub(super) setup: GatewaySetup,
     pub(super) counters: &'a Arc<Counters>,
     pub(super) registrations: Arc<Registrations>,
 }
@@ -75,16 +71,18 @@ impl EventLoop {
     pub(super) fn new(
         common: &Common,
         poll: Poll,
-        (acceptor, inlet): (Option<Acceptor>, Inlet),
+        acceptor: Option<Acceptor>,
+        inlet: Inlet,
         channels: &[GatewayChannel],
     ) -> Self {
         let (layout, place, counters) = (common.layout, common.place, common.counters);
+        let (setup, security) = (&common.setup, &common.setup.security);
         let mut upstreams = Upstreams::with_channels(layout, 0, place, channels);
-        if let Some(abroad) = &common.reach.abroad {
+        if let Some(abroad) = &setup.remote {
             upstreams.reach(abroad);
         }
         let mut connections = ClientConnections::new(CLIENTS, Arc::clone(counters));
-        if let Some((cores, clients)) = common.tls.clone() {
+        if let Some((cores, clients)) = security.cores.clone().zip(security.clients.clone()) {
             upstreams.secure(cores);
             connections.secure(clients);
         }
@@ -92,9 +90,8 @@ impl EventLoop {
         Self {
             connections,
             coordinator: coordinator
-                .sharing(Arc::clone(&common.registrations))
-                .reaching(common.reach.abroad.clone())
-                .with_stale_reads(common.reach.stale_reads_ms),
+                .sharing(Arc::clone(&common.registrations), setup.remote.clone())
+                .with_stale_reads(setup.stale_reads_ms),
             poll,
             acceptor,
             inlet,
@@ -105,8 +102,8 @@ impl EventLoop {
             effects: Vec::new(),
             swept_at: SystemClock.now(),
             counters: Arc::clone(counters),
-            busy_poll: BusyPoll::new(common.awake_ns),
-            lookup: common.lookup.clone(),
+            busy_poll: BusyPoll::new(setup.awake_ns),
+            lookup: setup.lookup.clone(),
         }
     }
 
@@ -152,7 +149,7 @@ impl EventLoop {
         for (place, core) in self.upstreams.close_channels() {
             self.coordinator.upstream_lost(place, core, now);
         }
-        while self.has_peers && !self.coordinator.is_idle() && now < deadline {
+        while self.has_peers && !self.coordinator.requests.is_empty() && now < deadline {
             let due = self
                 .coordinator
                 .next_due()
@@ -262,7 +259,7 @@ impl EventLoop {
         if now.since(self.swept_at) >= limits::SWEEP_NS {
             self.swept_at = now;
             self.connections.sweep(now);
-            let is_served = |connection| self.coordinator.is_serving(connection);
+            let is_served = |connection| self.coordinator.requests.is_serving(connection);
             self.connections.sweep_secured(is_served);
             self.coordinator.sweep(now);
             for id in self.upstreams.take_unsent(now) {
@@ -289,16 +286,16 @@ impl EventLoop {
         if let Some(acceptor) = &mut self.acceptor {
             acceptor.accept(self.counters.is_withheld());
         }
-        while let Some((stream, from)) = self.inlet.take() {
+        while let Some((stream, (address, user))) = self.inlet.take() {
             // A connection that the kernel refuses to poll is dropped.
-            drop((self.connections).admit(stream, from, self.poll.registry(), now));
+            drop((self.connections).admit(stream, address, user, self.poll.registry(), now));
         }
         self.inlet.has_open(self.connections.open());
     }
 
     /// Logs which clients the coordinator has refused.
     fn remark(&mut self) {
-        for (connection, note) in self.coordinator.take_notes() {
+        for (connection, note) in self.coordinator.notes.take() {
             let kind = match note {
                 Note::WrongCluster(_) => "client of another cluster",
                 Note::NotAClient => "client malformed",
@@ -374,7 +371,7 @@ impl EventLoop {
         let (place, core) = self.upstreams.end_of(upstream);
         if let Some((region, fault)) = self.upstreams.take_fault(upstream) {
             let text = format!("{region} cannot be reached for cross-region payments: {fault}");
-            self.coordinator.say("region refused", text);
+            (self.counters).say(Severity::Warning, "region refused", 0, text);
         }
         self.upstreams.lose(upstream, now);
         self.coordinator.upstream_lost(place, core, now);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use ledger::filter::QueryFilter;
 use ledger::instruction::operation::{CLOSE_TIME, LOOKUP_ACCOUNTS, QUERY_TRANSFERS};
+use net::request::Status;
 use net::tigerbeetle::message::{Envelope, Request};
 use net::tigerbeetle::{Release, batches};
 use net::transport::ConnectionId;
@@ -14,6 +15,7 @@ use zerocopy::{FromZeros, IntoBytes};
 
 use super::*;
 use crate::config::{Layout, NodeAddress};
+use crate::service::gateway::coordinator::Coordinator;
 
 const SESSION: u32 = 5;
 
@@ -57,7 +59,7 @@ impl Cluster {
         }
     }
 
-    fn send(&mut self, gateway: usize, origin: u32, (number, operation): (u32, u8), body: Vec<u8>) {
+    fn send(&mut self, gateway: usize, origin: u32, number: u32, operation: u8, body: Vec<u8>) {
         // With this view, no gateway leaves the request to the leader's.
         let envelope = Envelope {
             cluster: 1,
@@ -86,13 +88,13 @@ impl Cluster {
         filter.limit = 1.into();
         let mut body = filter.as_bytes().to_vec();
         batches::close(&mut body, 0, &[1], size_of::<QueryFilter>());
-        self.send(gateway, origin, (number, QUERY_TRANSFERS), body);
+        self.send(gateway, origin, number, QUERY_TRANSFERS, body);
     }
 
     fn look_up(&mut self, gateway: usize, ids: usize) {
         let mut body = vec![1; 16 * ids];
         batches::close(&mut body, 0, &[ids as u16], 16);
-        self.send(gateway, 1, (1, LOOKUP_ACCOUNTS), body);
+        self.send(gateway, 1, 1, LOOKUP_ACCOUNTS, body);
     }
 
     fn carry_out(&mut self, gateway: usize, mut effects: Vec<Effect>) {
@@ -175,7 +177,7 @@ fn a_read_that_is_repeated_at_every_gateway_is_begun_once() {
         (cluster.readers(), &cluster.replied),
         (vec![1, 1], &vec![1])
     );
-    assert!(cluster.gateways.iter().all(|one| one.claims.is_empty()));
+    assert!(cluster.gateways.iter().all(|one| one.claims.0.is_empty()));
     cluster.query(2, 1, 2);
     assert_eq!(cluster.readers()[2..], [2, 2], "the next request");
 }
