@@ -174,7 +174,7 @@ impl Model {
 
     fn world(&self) -> World {
         let ids: Vec<NodeId> = (1..=self.nodes).map(NodeId).collect();
-        let quorum = self.quorum(self.start);
+        let quorum = self.quorum(self.start.0, self.start.1);
         let voters = ids
             .iter()
             .map(|&id| (id, raft::membership::Kind::Voter, Default::default()));
@@ -208,7 +208,7 @@ impl Model {
         }
     }
 
-    fn quorum(&self, (election, commit): (usize, usize)) -> Quorum {
+    fn quorum(&self, election: usize, commit: usize) -> Quorum {
         // Also request invalid sizes. The real code refuses them, but an injected bug may accept
         // them.
         let sound = Quorum::new(self.nodes as usize, election, commit, election);
@@ -403,7 +403,8 @@ impl World {
                 self.drain(at);
             }
             Event::Sizes(at, sizes) => {
-                let quorum = model.quorum(model.sizes[sizes]);
+                let (election, commit) = model.sizes[sizes];
+                let quorum = model.quorum(election, commit);
                 if self.nodes[at].raft.change_quorum(quorum).is_ok() {
                     self.changes += 1;
                 }

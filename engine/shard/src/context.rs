@@ -72,7 +72,8 @@ impl<I: Interfaces> Context<'_, I> {
         &mut self,
         to: NodeId,
         slot: u32,
-        (kind, number): (u8, u64),
+        kind: u8,
+        number: u64,
         offset: u64,
         bytes: usize,
     ) -> Option<u64> {

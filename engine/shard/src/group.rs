@@ -31,3 +31,9 @@ pub(crate) struct Groups<M> {
     pub(crate) replicas: Vec<Replica<M>>,
     pub(crate) slots: FxHashMap<GroupId, u32>,
 }
+
+impl<M> Groups<M> {
+    pub(crate) fn replica(&self, group: GroupId) -> Option<&Replica<M>> {
+        Some(&self.replicas[*self.slots.get(&group)? as usize])
+    }
+}

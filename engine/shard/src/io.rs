@@ -1,8 +1,10 @@
 //! The I/O interfaces that all parts of a shard share.
 
+use net::transport::Transport;
 use raft::ids::Time;
 use wal::archive::{Archive, Completion, Name};
-use wal::{Device, Wal};
+use wal::marks::PeerMark;
+use wal::{Device, Lsn, Wal};
 
 use crate::setup::Setup;
 
@@ -28,6 +30,16 @@ impl<D: Device, T> Io<D, T> {
         }
     }
 
+    pub(crate) fn as_dyn(&mut self) -> DynIo<'_>
+    where
+        T: Transport,
+    {
+        DynIo {
+            wal: &mut self.wal,
+            transport: &mut self.transport,
+        }
+    }
+
     /// Starts deleting a file from the archive.
     pub(crate) fn remove(&mut self, name: Name, now: Time) {
         self.removing += 1;
@@ -48,5 +60,43 @@ impl<D: Device, T> Io<D, T> {
         let (segments, most) = self.wal.segments();
         let (kept, usable) = (self.segments_kept(setup), most.saturating_sub(2));
         segments * 4 >= kept + 3 * usable.max(kept)
+    }
+}
+
+/// The log and the transport as trait objects. Code that runs only at heartbeats or on rare events
+/// takes them in this form, so that it is not compiled again for every driver.
+pub(crate) struct DynIo<'a> {
+    pub(crate) wal: &'a mut dyn DynWal,
+    pub(crate) transport: &'a mut dyn Transport,
+}
+
+/// The methods of [`Wal`] that are available through [`DynIo`].
+pub(crate) trait DynWal {
+    fn durable(&self) -> Lsn;
+    fn entries(&self, group: u64) -> Option<(u64, u64)>;
+    fn group_bytes(&self, group: u64) -> u64;
+    fn mark_peer(&mut self, index: usize, mark: &PeerMark);
+    fn adopt_marks(&mut self);
+}
+
+impl<D: Device> DynWal for Wal<D> {
+    fn durable(&self) -> Lsn {
+        Wal::durable(self)
+    }
+
+    fn entries(&self, group: u64) -> Option<(u64, u64)> {
+        Wal::entries(self, group)
+    }
+
+    fn group_bytes(&self, group: u64) -> u64 {
+        Wal::group_bytes(self, group)
+    }
+
+    fn mark_peer(&mut self, index: usize, mark: &PeerMark) {
+        Wal::mark_peer(self, index, mark);
+    }
+
+    fn adopt_marks(&mut self) {
+        Wal::adopt_marks(self);
     }
 }

@@ -9,12 +9,15 @@
 
 pub mod balance;
 pub mod catch_up;
+pub(crate) mod clock_exchange;
 pub(crate) mod cluster;
 pub(crate) mod cluster_time;
 pub(crate) mod directory;
 pub(crate) mod distances;
 pub mod encryption;
+mod encryption_exchange;
 pub(crate) mod inquiry;
+mod long_links;
 pub mod packet;
 pub(crate) mod peer_fetch;
 pub mod placement;

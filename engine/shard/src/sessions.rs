@@ -238,12 +238,7 @@ impl<M: StateMachine> Sessions<M> {
 
     /// Returns whether this is a new request from a gateway's client for which a table has no
     /// capacity.
-    fn has_to_wait(
-        &self,
-        (once, origin): (Once, Option<u32>),
-        asker: Asker,
-        payload: &[u8],
-    ) -> bool {
+    fn has_to_wait(&self, once: Once, origin: Option<u32>, asker: Asker, payload: &[u8]) -> bool {
         let batches = Batches::parse(payload, once.event_bytes);
         if !batches.is_ok_and(|batches| !self.inner.has_room(once.inner, batches.elements())) {
             return false;
@@ -309,8 +304,10 @@ impl<M: StateMachine> Sessions<M> {
 
     fn carry_out(
         &mut self,
-        (once, origin): (Once, Option<u32>),
-        (caller, asker): (Option<Caller>, Asker),
+        once: Once,
+        origin: Option<u32>,
+        caller: Option<Caller>,
+        asker: Asker,
         command: Command<'_>,
         reply: &mut Vec<u8>,
     ) {
@@ -321,7 +318,7 @@ impl<M: StateMachine> Sessions<M> {
         if self.is_anothers(caller, asker) {
             return judge(reply, command, session, Outcome::NoSession);
         }
-        if self.has_to_wait((once, origin), asker, command.payload) {
+        if self.has_to_wait(once, origin, asker, command.payload) {
             return write_verdict(reply, command, session, NO_ROOM);
         }
         if let Some(payload) = &self.held_events(once, asker, command.payload) {
@@ -436,7 +433,7 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
 
     fn admit_for(&self, asker: Asker, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
         match self.named_once(operation, payload) {
-            Some((once, batches, origin)) if self.has_to_wait((once, origin), asker, batches) => {
+            Some((once, batches, origin)) if self.has_to_wait(once, origin, asker, batches) => {
                 Err(Refusal::Full)
             }
             _ => self.admit(operation, payload),
@@ -487,7 +484,7 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
             self.register(asker, command, reply);
         } else if let Some((once, payload, origin)) = self.once(operation, payload) {
             let command = Command { payload, ..command };
-            self.carry_out((once, origin), (caller, asker), command, reply);
+            self.carry_out(once, origin, caller, asker, command, reply);
         } else {
             self.inner.apply_for(asker, command, reply);
         }

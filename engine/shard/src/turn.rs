@@ -21,6 +21,7 @@ use raft::ids::{NodeId, Time};
 use raft::message::Message;
 use wal::Lsn;
 
+use crate::clock::Clock;
 use crate::group::entry::Entry;
 use crate::metrics::notice::Notices;
 use crate::turn::fresh_reads::FreshReads;
@@ -119,6 +120,26 @@ impl Turn {
             notices,
             events,
         }
+    }
+
+    /// Returns whether the last turn has left no work in any queue.
+    pub(crate) fn is_clear(&self) -> bool {
+        self.activity.was_done
+            && self.write_queue.is_idle()
+            && self.outbound.is_empty()
+            && self.asking.is_empty()
+            && self.recalling.is_empty()
+            && self.ready.is_empty()
+            && self.installs.is_empty()
+            && self.replies.is_clear()
+    }
+
+    /// Returns the time of the next timed event, which is a Raft timer, the heartbeat, or a
+    /// proposal that a state machine has scheduled.
+    pub(crate) fn next_deadline(&mut self, clock: &impl Clock) -> Time {
+        let heartbeat = self.next_heartbeat;
+        let wake = (self.timers.earliest()).map_or(heartbeat, |at| at.min(heartbeat));
+        self.next_pulse(clock).map_or(wake, |pulse| pulse.min(wake))
     }
 }
 

@@ -70,7 +70,7 @@ impl ShownTerms {
 mod tests {
     use super::*;
 
-    const fn id((index, term): (u64, u64)) -> EntryId {
+    const fn id(index: u64, term: u64) -> EntryId {
         EntryId {
             index: Index(index),
             term: Term(term),
@@ -80,11 +80,11 @@ mod tests {
     #[test]
     fn only_what_stood_in_one_log_with_an_end_leads_to_it() {
         let mut shown = ShownTerms::default();
-        for entry in [(5, 2), (6, 2), (7, 2), (8, 2), (7, 3), (9, 4)] {
-            shown.push(id(entry));
+        for (index, term) in [(5, 2), (6, 2), (7, 2), (8, 2), (7, 3), (9, 4)] {
+            shown.push(id(index, term));
         }
-        shown.prepend([(2, 1), (3, 1)].map(id).into_iter());
-        let terms = |end| (1..=9).map(move |index| (Index(index), id(end)));
+        shown.prepend([id(2, 1), id(3, 1)].into_iter());
+        let terms = |end: (u64, u64)| (1..=9).map(move |index| (Index(index), id(end.0, end.1)));
         let found = terms((9, 4)).map(|(index, end)| shown.leading_to(index, end));
         let found: Vec<u64> = found.map(|term| term.map_or(0, |term| term.0)).collect();
         assert_eq!(found, [0, 1, 1, 0, 2, 2, 3, 0, 4]);

@@ -24,10 +24,13 @@ use raft::ids::{Index, NodeId, Time};
 use wal::OwnedRecord;
 
 use crate::context::{Context, Interfaces, Wants};
+use crate::group::Groups;
 use crate::group::lone_entry::{lone_entry, record_of};
+use crate::group::replica::Replica;
 use crate::group::sealed_segments::History;
 use crate::history::Histories;
 use crate::history::segment_builder::SegmentBuilder;
+use crate::io::DynWal;
 use crate::limits;
 use crate::peers::question::OLD_ENTRY;
 
@@ -104,27 +107,27 @@ impl Histories {
             return;
         }
         self.backfill.look_at = now.plus(limits::BACKFILL_LOOK_NS);
-        for slot in 0..context.groups.replicas.len() as u32 {
-            if self.gap(context, slot).is_some() {
+        for (slot, replica) in (0..).zip(&context.groups.replicas) {
+            if self.gap(replica, &context.io.wal).is_some() {
                 self.backfill.want(slot);
             }
         }
     }
 
+    /// Returns whether a group has a gap that this node has yet to backfill from its peers.
+    pub(crate) fn has_gaps<M>(&self, groups: &Groups<M>, wal: &dyn DynWal) -> bool {
+        (groups.replicas.iter()).any(|replica| self.gap(replica, wal).is_some())
+    }
+
     /// Returns the first range of entries before the group's log that is neither sealed on this
     /// node nor in the object store. Returns `None` if there is no space to backfill it.
-    pub(crate) fn gap<I: Interfaces>(
-        &self,
-        context: &Context<'_, I>,
-        slot: u32,
-    ) -> Option<(u64, u64)> {
+    fn gap<M>(&self, replica: &Replica<M>, wal: &dyn DynWal) -> Option<(u64, u64)> {
         let history = self.sealing.history.as_ref()?;
-        let replica = &context.groups.replicas[slot as usize];
         let has_room = self.sealing.bytes + history.file_bytes <= history.bytes_max / 2;
         if replica.is_void || replica.files.is_fetching || !has_room {
             return None;
         }
-        let log = context.io.wal.entries(replica.group.0);
+        let log = wal.entries(replica.group.0);
         let begins = log.map_or(replica.files.snapshot_index().0 + 1, |(first, _)| first);
         replica.files.sealed.gap_before(begins)
     }
@@ -141,10 +144,11 @@ impl Histories {
             self.backfill.wanted.clear();
         }
         while let Some(slot) = self.backfill.wanted.pop_front() {
-            let Some(gap) = self.gap(context, slot) else {
+            let replica = &context.groups.replicas[slot as usize];
+            let Some(gap) = self.gap(replica, &context.io.wal) else {
                 continue;
             };
-            let group = context.groups.replicas[slot as usize].group.0;
+            let group = replica.group.0;
             self.backfill.asked.clear();
             return SegmentBuilder::backfilled(slot, group, gap, history).ok();
         }
@@ -174,7 +178,8 @@ impl Histories {
         &mut self,
         context: &mut Context<'_, I>,
         slot: u32,
-        (first, last): (u64, u64),
+        first: u64,
+        last: u64,
         next: u64,
         now: Time,
     ) {
@@ -212,7 +217,8 @@ impl Histories {
     pub(crate) fn request_backfill<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
-        (next, last): (u64, u64),
+        next: u64,
+        last: u64,
         is_installing: bool,
         now: Time,
     ) -> Option<Wants> {
@@ -238,7 +244,7 @@ impl Histories {
         if let Some(Answer::Nothing(other)) = answer {
             let other = *other;
             if !builder.end_before(next) {
-                self.lacks(context, slot, (first, last), other, now);
+                self.lacks(context, slot, first, last, other, now);
             }
             return None;
         }
@@ -285,7 +291,7 @@ impl Histories {
             if let Err(at) = context.cluster.peer_fetch.bucket.take(bytes as u64, now) {
                 return Some(at);
             }
-            let id = context.ask(from, slot, (OLD_ENTRY, index), 0, bytes)?;
+            let id = context.ask(from, slot, OLD_ENTRY, index, 0, bytes)?;
             if self.backfill.asked.is_empty() {
                 self.backfill.progress_at = now;
             }

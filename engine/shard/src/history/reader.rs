@@ -91,7 +91,8 @@ impl Reads {
                     self.counts.history_from_log += 1;
                     let (index, term) = (record.index, record.term);
                     reading.give(
-                        (index, term),
+                        index,
+                        term,
                         &record.head,
                         record.payload_crc,
                         &record.payload,

@@ -231,9 +231,9 @@ impl Histories {
             let last = end.min(begins + count - 1);
             (first <= last).then_some(((first, last), Vec::new()))
         };
-        let (builder, files) = cut.or_else(joined).or_else(of_log)?;
+        let ((first, last), files) = cut.or_else(joined).or_else(of_log)?;
         let history = &taste(history, context.setup.node);
-        SegmentBuilder::new(slot, group, builder, files, history).ok()
+        SegmentBuilder::new(slot, group, first, last, files, history).ok()
     }
 
     /// Continues sealing within the turn's budget. Backfill pauses while a snapshot is being
@@ -304,7 +304,7 @@ impl Histories {
             }
             BuildStep::Waits => Some(Wants::Wait(None)),
             BuildStep::Backfill(next, last) => {
-                self.request_backfill(context, (next, last), is_installing, now)
+                self.request_backfill(context, next, last, is_installing, now)
             }
             BuildStep::Reads(next, last) => {
                 let replica = &context.groups.replicas[builder.slot as usize];

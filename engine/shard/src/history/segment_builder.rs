@@ -115,7 +115,8 @@ impl SegmentBuilder {
     pub(crate) fn new(
         slot: u32,
         group: u64,
-        (first, last): (u64, u64),
+        first: u64,
+        last: u64,
         files: Vec<SealedSegment>,
         history: &History,
     ) -> Result<Self, SegmentError> {
@@ -153,7 +154,7 @@ impl SegmentBuilder {
         range: (u64, u64),
         history: &History,
     ) -> Result<Self, SegmentError> {
-        let mut backfilled = Self::new(slot, group, range, Vec::new(), history)?;
+        let mut backfilled = Self::new(slot, group, range.0, range.1, Vec::new(), history)?;
         backfilled.source = Source::Peers;
         Ok(backfilled)
     }

@@ -69,19 +69,21 @@ impl LogSpace {
     pub(crate) fn cover_corruption<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
-        (snapshots, history): (&mut Snapshots, &mut Histories),
+        snapshots: &mut Snapshots,
+        history: &mut Histories,
         now: Time,
     ) {
         self.repair_on(context, now);
         let mut corrupt = std::mem::take(&mut self.corrupt);
-        corrupt.retain(|&slot| !self.is_covered(context, (snapshots, history), slot, now));
+        corrupt.retain(|&slot| !self.is_covered(context, snapshots, history, slot, now));
         self.corrupt = corrupt;
     }
 
     fn is_covered<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
-        (snapshots, history): (&mut Snapshots, &mut Histories),
+        snapshots: &mut Snapshots,
+        history: &mut Histories,
         slot: u32,
         _now: Time,
     ) -> bool {

@@ -191,8 +191,7 @@ impl LogSpace {
             // after a loss.
             let distance = usize::try_from(end.index.0 - next).unwrap_or(usize::MAX);
             let distance = distance.min(u32::MAX as usize);
-            let which = (LEADING_TO, next);
-            one.asked = context.ask(one.from, one.slot, which, end.term.0, distance);
+            one.asked = context.ask(one.from, one.slot, LEADING_TO, next, end.term.0, distance);
         }
         true
     }

@@ -181,8 +181,14 @@ impl LogSpace {
                 return false;
             }
             repair.from = context.other_peer(repair.from);
-            let which = (ENTRY, index);
-            repair.asked = context.ask(repair.from, slot, which, 0, limits::FETCH_PIECE_BYTES);
+            repair.asked = context.ask(
+                repair.from,
+                slot,
+                ENTRY,
+                index,
+                0,
+                limits::FETCH_PIECE_BYTES,
+            );
             repair.asked_at = now;
             return true;
         }

@@ -6,6 +6,8 @@
 //! - Entries that live followers or fetching peers still need are kept until the log is short of
 //!   space.
 
+use std::ops::RangeInclusive;
+
 use raft::effects::Role;
 use raft::ids::{EntryId, GroupId, Index};
 use raft::progress::Flow;
@@ -21,7 +23,8 @@ impl LogSpace {
     pub(crate) fn relieve<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
-        (snapshots, history): (&mut Snapshots, &mut Histories),
+        snapshots: &mut Snapshots,
+        history: &mut Histories,
     ) {
         context.turn.look_at_log = false;
         let keep = context.io.segments_kept(context.setup);
@@ -42,10 +45,10 @@ impl LogSpace {
             for &(group, first, last) in &holders {
                 if !self.release(
                     context,
-                    (snapshots, history),
+                    snapshots,
+                    history,
                     GroupId(group),
-                    first,
-                    last,
+                    first..=last,
                     presses,
                 ) {
                     stay.push(group);
@@ -60,17 +63,18 @@ impl LogSpace {
         }
     }
 
-    /// Releases as many of a group's entries `first..=last` as are no longer needed. Returns true
+    /// Releases as many of a group's `entries` as are no longer needed. Returns true
     /// if it released all of them.
     fn release<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
-        (snapshots, history): (&mut Snapshots, &mut Histories),
+        snapshots: &mut Snapshots,
+        history: &mut Histories,
         group: GroupId,
-        first: u64,
-        last: u64,
+        entries: RangeInclusive<u64>,
         presses: bool,
     ) -> bool {
+        let (first, last) = entries.into_inner();
         let Some(slot) = context.groups.slots.get(&group).copied() else {
             return false;
         };

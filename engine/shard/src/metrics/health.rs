@@ -89,7 +89,8 @@ impl Health {
         &mut self,
         late_ns: u64,
         is_writing: bool,
-        (links, peers): (Links, usize),
+        links: Links,
+        peers: usize,
         now: Time,
     ) {
         self.lateness.take(late_ns);
@@ -230,7 +231,7 @@ mod tests {
     fn heartbeats(health: &mut Health, now: &mut Time, count: u64, late_ms: u64) {
         for _ in 0..count {
             *now = now.plus(HEARTBEAT_NS);
-            health.heartbeat(late_ms * MILLISECOND, false, (Links::Steady, 2), *now);
+            health.heartbeat(late_ms * MILLISECOND, false, Links::Steady, 2, *now);
         }
     }
 
@@ -250,8 +251,8 @@ mod tests {
         for heartbeat in 1..=20 {
             let now = Time(heartbeat * HEARTBEAT_NS);
             late.wrote(200 * MILLISECOND);
-            late.heartbeat(0, true, (Links::Steady, 2), now);
-            silent.heartbeat(0, true, (Links::Steady, 2), now);
+            late.heartbeat(0, true, Links::Steady, 2, now);
+            silent.heartbeat(0, true, Links::Steady, 2, now);
         }
         assert_eq!(late.fitness(), fitness(200, 0));
         assert_eq!(silent.fitness(), fitness(255, 0));

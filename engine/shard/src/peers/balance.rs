@@ -122,7 +122,7 @@ impl Balance {
             }
             let target = if by_distance {
                 self.tenures.resize(replicas.len(), Tenure::default());
-                self.nearer((slot, replica), peers, setup, standing, now)
+                self.nearer(slot, replica, peers, setup, standing, now)
             } else {
                 target(replica, peers, setup, standing, now)
             };
@@ -153,7 +153,8 @@ impl Balance {
     /// times, if there is one.
     fn nearer<M>(
         &mut self,
-        (slot, replica): (usize, &Replica<M>),
+        slot: usize,
+        replica: &Replica<M>,
         peers: &Peers,
         setup: &Setup,
         standing: Standing,

@@ -1,17 +1,18 @@
 //! A core's view of the other nodes of the cluster, and its requests to them.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 
+use raft::ids::NodeId;
 use raft::liveness::Liveness;
 
 use crate::peers::Peers;
 use crate::peers::balance::Balance;
-use crate::peers::catch_up::CatchUp;
 use crate::peers::cluster_time::ClusterTime;
 use crate::peers::directory::Directory;
 use crate::peers::encryption::Encryptions;
 use crate::peers::peer_fetch::PeerFetch;
 use crate::peers::placement::Placements;
+use crate::setup::Setup;
 
 /// One shard's state about the other nodes.
 pub(crate) struct Cluster {
@@ -19,7 +20,6 @@ pub(crate) struct Cluster {
     pub(crate) liveness: Liveness,
     pub(crate) directory: Directory,
     pub(crate) balance: Balance,
-    pub(crate) catch_up: CatchUp,
     pub(crate) peer_fetch: PeerFetch,
     pub(crate) encryption: Encryptions,
     pub(crate) placements: Placements,
@@ -28,4 +28,13 @@ pub(crate) struct Cluster {
     /// The address of each node's core 0, in the order of the layout. The list is empty if the
     /// addresses are unknown.
     pub(crate) addresses: Vec<SocketAddr>,
+}
+
+impl Cluster {
+    /// Rebuilds the list of addresses that is sent to clients, in the order of `setup.nodes`.
+    pub(crate) fn list_addresses(&mut self, setup: &Setup) {
+        let unknown = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
+        let address = |node: &NodeId| self.directory.address(*node, 0).unwrap_or(unknown);
+        self.addresses = setup.nodes.iter().map(address).collect();
+    }
 }

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use raft::ids::{NodeId, Time};
+use raft::ids::NodeId;
 use raft::state_machine::StateMachine;
 use serde::{Deserialize, Serialize};
 
@@ -47,12 +47,6 @@ pub(crate) struct Placements {
     pub(crate) sites: BTreeMap<NodeId, String>,
     /// The address from which each peer has connected, or at which it was dialled.
     pub(crate) addresses: BTreeMap<NodeId, IpAddr>,
-    /// The peers that have been told this node's site on their present connection.
-    pub(crate) informed: BTreeSet<NodeId>,
-    /// The peers and groups for which entries are withheld, each with the time since which they are.
-    pub(crate) withheld: BTreeMap<(NodeId, u32), Time>,
-    /// The groups whose residency forbids this node itself.
-    pub(crate) outside: BTreeSet<u32>,
 }
 
 impl Placements {

@@ -33,7 +33,6 @@ use crate::metrics::notice::{Notice, Notices};
 use crate::metrics::stopwatch::Stopwatch;
 use crate::peers::Peers;
 use crate::peers::balance::Balance;
-use crate::peers::catch_up::CatchUp;
 use crate::peers::cluster::Cluster;
 use crate::peers::cluster_time::ClusterTime;
 use crate::peers::directory::Directory;
@@ -42,11 +41,15 @@ use crate::peers::peer_fetch::PeerFetch;
 use crate::recovery::recover::RecoverError;
 use crate::setup::{Accepted, Accepting};
 use crate::shard::Shard;
-use crate::shard::admission::Admission;
-use crate::shard::allowances::Allowances;
-use crate::shard::comparison::Comparisons;
-use crate::shard::members::Members;
-use crate::shard::peer_positions::{FoundLog, PeerPositions};
+use crate::shard::background::Background;
+use crate::shard::clients::Clients;
+use crate::shard::disk_loss::DiskLoss;
+use crate::shard::disk_loss::peer_positions::{FoundLog, PeerPositions};
+use crate::shard::leaving::Shutdown;
+use crate::shard::membership::Members;
+use crate::shard::replication::Replication;
+use crate::shard::shared::Shared;
+use crate::shard::sites::Sites;
 use crate::snapshot::Snapshots;
 use crate::snapshot::chapter_scrub::ChapterScrub;
 use crate::snapshot::fetch::Fetches;
@@ -54,10 +57,9 @@ use crate::snapshot::maintenance::Maintenance;
 use crate::snapshot::old_history::OldHistories;
 use crate::snapshot::serve::Serves;
 use crate::snapshot::state_upload::StateUploads;
-use crate::turn::Turn;
-use crate::turn::decide;
 use crate::turn::persist::WriteQueue;
 use crate::turn::reply::Replies;
+use crate::turn::{Turn, decide};
 
 /// The reason why a shard could not be opened.
 #[derive(Debug, Error)]
@@ -91,6 +93,13 @@ pub enum OpenError {
     Archive(#[from] ArchiveError),
 }
 
+/// The storage from which a shard is opened.
+struct Disk<D> {
+    device: D,
+    archive: Box<dyn Archive>,
+    options: Options,
+}
+
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// Opens a shard, which is then ready for its first turn. Loads each group's newest valid
     /// snapshot into its state machine, and replays the log after it.
@@ -115,7 +124,11 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         machine: impl FnMut(GroupId) -> M,
         now: Time,
     ) -> Result<(Self, Opening), OpenError> {
-        let disk = (device, archive, options);
+        let disk = Disk {
+            device,
+            archive,
+            options,
+        };
         Self::open_with(setup.into(), disk, transport, machine, now, None)
     }
 
@@ -132,18 +145,24 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         machine: impl FnMut(GroupId) -> M,
         meanwhile: Meanwhile<'_>,
     ) -> Result<(Self, Opening), OpenError> {
-        let (disk, now) = ((device, archive, options), meanwhile.clock.now());
+        let disk = Disk {
+            device,
+            archive,
+            options,
+        };
+        let now = meanwhile.clock.now();
         Self::open_with(setup.into(), disk, transport, machine, now, Some(meanwhile))
     }
 
     fn open_with(
         setup: Accepting,
-        (device, mut archive, options): (D, Box<dyn Archive>, Options),
+        disk: Disk<D>,
         mut transport: T,
         mut machine: impl FnMut(GroupId) -> M,
         now: Time,
         meanwhile: Option<Meanwhile<'_>>,
     ) -> Result<(Self, Opening), OpenError> {
+        let (device, mut archive, options) = (disk.device, disk.archive, disk.options);
         let scrub_rate = options.scrub_bytes_per_second;
         let mut answering = Answering::new(&mut transport, &setup.setup, meanwhile);
         let has_read = &mut |bytes| answering.has_read(bytes);
@@ -157,7 +176,9 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             faults,
         } = recover(
             &setup,
-            (device, &mut *archive, options),
+            device,
+            &mut *archive,
+            options,
             &mut machine,
             now,
             has_read,
@@ -181,101 +202,102 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             let slot = slots.get(&GroupId(name.group))?;
             Some((*slot, usize::try_from(name.number).ok()?))
         });
+        let (slot, chapter) = unread.unwrap_or_default();
         let has_strays = replicas.iter().any(|one| !one.files.strays.is_empty());
         let others = setup.nodes.iter().copied();
         let others = others.filter(|node| *node != setup.node);
         let groups = replicas.len();
         let mut shard = Self {
             io: Io::new(wal, archive, transport),
-            groups: Groups { replicas, slots },
-            cluster: Cluster {
-                peers: Peers::new(others.clone()),
-                liveness: Liveness::default(),
-                directory: Directory::default(),
-                balance: Balance::default(),
-                catch_up: CatchUp::default(),
-                peer_fetch: PeerFetch::new(retention.fetch_bytes_per_second, now),
-                encryption: Encryptions::default(),
-                placements: Default::default(),
-                addresses: Vec::new(),
-                time: ClusterTime::new(others),
-            },
-            peer_positions,
-            comparisons: Comparisons::default(),
-            admission: Admission::default(),
-            allowances: Allowances::default(),
-            leaving: None,
-            reads: Default::default(),
-            reports: Default::default(),
+            clients: Clients::default(),
+            replication: Replication::default(),
+            disk_loss: DiskLoss::new(peer_positions),
+            sites: Sites::default(),
+            shutdown: Shutdown::default(),
             members: Members::new(&setup),
-            turn: Turn::new(
-                groups,
-                WriteQueue::new(retention.snapshot_bytes),
-                Replies::of_core(setup.core),
-                Notices::of_faults(&faults),
-                events,
-                now,
-            ),
-            snapshots: Snapshots {
-                maintenance: Maintenance::default(),
-                fetches: Fetches::default(),
-                serves: Serves::new(retention.serve_bytes_per_second, now),
-                state_uploads: StateUploads::default(),
-                chapter_scrub: ChapterScrub::new(scrub_rate, unread.unwrap_or_default(), now),
-                old: OldHistories::new(scrub_rate),
-                strays_until: has_strays.then(|| now.plus(limits::STRAYS_NS)),
+            background: Background {
+                snapshots: Snapshots {
+                    maintenance: Maintenance::default(),
+                    fetches: Fetches::default(),
+                    serves: Serves::new(retention.serve_bytes_per_second, now),
+                    state_uploads: StateUploads::default(),
+                    chapter_scrub: ChapterScrub::new(scrub_rate, slot, chapter, now),
+                    old: OldHistories::new(scrub_rate),
+                    strays_until: has_strays.then(|| now.plus(limits::STRAYS_NS)),
+                },
+                history: Histories {
+                    sealing: Sealing::default(),
+                    offloading: Offloading::default(),
+                    backfill: Backfill::new(setup.node),
+                    reads: Reads::default(),
+                },
+                log_space: LogSpace {
+                    seen_segments: 0,
+                    corrupt: Vec::new(),
+                    repairs: Repairs::default(),
+                    gap_repairs,
+                },
             },
-            history: Histories {
-                sealing: Sealing::default(),
-                offloading: Offloading::default(),
-                backfill: Backfill::new(setup.node),
-                reads: Reads::default(),
+            shared: Shared {
+                groups: Groups { replicas, slots },
+                cluster: Cluster {
+                    peers: Peers::new(others.clone()),
+                    liveness: Liveness::default(),
+                    directory: Directory::default(),
+                    balance: Balance::default(),
+                    peer_fetch: PeerFetch::new(retention.fetch_bytes_per_second, now),
+                    encryption: Encryptions::default(),
+                    placements: Default::default(),
+                    addresses: Vec::new(),
+                    time: ClusterTime::new(others),
+                },
+                turn: Turn::new(
+                    groups,
+                    WriteQueue::new(retention.snapshot_bytes),
+                    Replies::of_core(setup.core),
+                    Notices::of_faults(&faults),
+                    events,
+                    now,
+                ),
+                metrics: Metrics::new(Stopwatch::new(setup.stopwatch), faults),
+                setup,
             },
-            log_space: LogSpace {
-                seen_segments: 0,
-                corrupt: Vec::new(),
-                repairs: Repairs::default(),
-                gap_repairs,
-            },
-            metrics: Metrics::new(Stopwatch::new(setup.stopwatch), faults),
-            setup,
         };
         shard.prepare(&opening, &accepted, now);
         Ok((shard, opening))
     }
 
-    /// Reports the damage that was found, and starts all replicas before the first turn.
+    /// Reports the damage that was found, and starts all replicas before the first turn. Each
+    /// schedules its pending background work, reports its losses, and gives Raft its first tick.
     fn prepare(&mut self, opening: &Opening, accepted: &Accepted, now: Time) {
-        (opening.damage.iter()).for_each(|damage| self.lend().0.found_damage(*damage));
-        (0..self.groups.replicas.len() as u32).for_each(|slot| self.start(slot, accepted, now));
-        self.begin_admission();
-        self.confirm_replicas(now);
-        self.mark_later_peers();
-        self.io.wal.settle_marks();
-    }
-
-    /// Starts one replica: schedules its pending background work, reports its losses, and gives
-    /// Raft its first tick.
-    fn start(&mut self, slot: u32, accepted: &Accepted, now: Time) {
-        let replica = &mut self.groups.replicas[slot as usize];
-        if self.turn.write_queue.snapshot_bytes > 0 && replica.machine.due_chapter().is_some() {
-            self.snapshots.maintenance.want_chapter(slot, replica);
+        let (shared, io, disk_loss) = (&mut self.shared, &mut self.io, &mut self.disk_loss);
+        let snapshots = &mut self.background.snapshots;
+        for damage in &opening.damage {
+            shared.context(io).found_damage(*damage);
         }
-        (self.snapshots.fetches).complete_state(slot, replica, &self.setup, now);
-        if self.peer_positions.doubts() && replica.raft.damage() != Damage::Votes {
-            replica.raft.suspect_memory();
+        for (slot, replica) in (0..).zip(&mut shared.groups.replicas) {
+            if shared.turn.write_queue.snapshot_bytes > 0 && replica.machine.due_chapter().is_some()
+            {
+                snapshots.maintenance.want_chapter(slot, replica);
+            }
+            (snapshots.fetches).complete_state(slot, replica, &shared.setup, now);
+            if disk_loss.positions.doubts() && replica.raft.damage() != Damage::Votes {
+                replica.raft.suspect_memory();
+            }
+            if accepted.covers(replica.group) {
+                disk_loss.comparisons.accept_loss(slot, now);
+            }
+            replica.mark(slot, &mut io.wal);
+            (replica.led_since, replica.damaged_since) = (now, now);
+            shared.metrics.condition.opened_at = now;
+            let lost = replica.raft.damage();
+            if lost != Damage::None && lost == replica.marked {
+                shared.turn.notices.tell(Notice::of_damage(replica));
+            }
+            replica.raft.tick(now, &shared.cluster.liveness);
+            decide::carry(replica, slot, &mut shared.turn, now);
         }
-        if accepted.covers(replica.group) {
-            self.comparisons.accept_loss(slot, now);
-        }
-        replica.mark(slot, &mut self.io.wal);
-        (replica.led_since, replica.damaged_since) = (now, now);
-        self.metrics.condition.opened_at = now;
-        let lost = replica.raft.damage();
-        if lost != Damage::None && lost == replica.marked {
-            self.turn.notices.tell(Notice::of_damage(replica));
-        }
-        replica.raft.tick(now, &self.cluster.liveness);
-        decide::carry(replica, slot, &mut self.turn, now);
+        disk_loss.begin(shared, &mut io.as_dyn(), now);
+        io.wal.settle_marks();
     }
 }

@@ -31,7 +31,7 @@ use crate::group::hard_state::HardStateRecord;
 use crate::group::manifest::Manifest;
 use crate::group::receipt::Receipt;
 use crate::group::shown_terms::ShownTerms;
-use crate::recovery::losses::{self, GroupLosses, Losses};
+use crate::recovery::losses::{GroupLosses, Losses};
 
 /// The state of one group during and after the replay of the log.
 #[derive(Debug)]
@@ -130,7 +130,7 @@ impl<M: StateMachine> Visit for Recovery<M> {
         self.lacks_end |= lost == Lost::End;
         for (group, recovering) in &mut self.groups {
             recovering.is_ambiguous |= lost == Lost::End;
-            recovering.lost(losses::concerns(lost, group.0));
+            recovering.lost(lost, *group);
         }
     }
 }

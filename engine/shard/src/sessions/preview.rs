@@ -27,7 +27,7 @@ impl<M: StateMachine> Sessions<M> {
         if self.table.is_new(&asked)
             && (caller.is_some() || !self.inner.needs_caller(once.inner))
             && !self.is_anothers(caller, asker)
-            && !self.has_to_wait((once, origin), asker, payload)
+            && !self.has_to_wait(once, origin, asker, payload)
             && self.held_events(once, asker, payload).is_none()
             && let Ok(batches) = Batches::parse(payload, once.event_bytes)
         {

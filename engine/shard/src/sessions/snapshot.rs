@@ -185,7 +185,8 @@ impl Restoring {
             return Ok(());
         }
         let entry = Entry::new(
-            (row.session.get(), row.request.get()),
+            row.session.get(),
+            row.request.get(),
             row.origin.get(),
             row.used_at.get(),
             reply.to_vec(),
@@ -247,7 +248,7 @@ impl Restoring {
         }
         let entries = std::mem::take(&mut self.entries);
         let floors = std::mem::take(&mut self.floors);
-        if !table.restore((begun.given, begun.floor), floors, entries) {
+        if !table.restore(begun.given, begun.floor, floors, entries) {
             return Err(malformed);
         }
         self.done = true;

@@ -265,7 +265,8 @@ impl Table {
     /// or there are too many sessions.
     pub(crate) fn restore(
         &mut self,
-        (given, floor): (u32, u32),
+        given: u32,
+        floor: u32,
         floors: BTreeMap<u32, u32>,
         entries: Vec<(u128, Entry)>,
     ) -> bool {
@@ -393,7 +394,8 @@ impl Table {
 impl Entry {
     /// Creates a session from a row of a snapshot.
     pub(crate) fn new(
-        (session, request): (u32, u32),
+        session: u32,
+        request: u32,
         origin: u32,
         used_at: u64,
         reply: Vec<u8>,

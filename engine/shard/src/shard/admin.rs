@@ -1,5 +1,5 @@
-//! Administrative operations on a group's leader, which transfer leadership or change members or
-//! quorums.
+//! Administrative operations, which transfer leadership, change members or quorums, or stop the
+//! core.
 //!
 //! - They are called between two turns, and the resulting messages are sent in the next turn.
 //! - Raft validates every request. An unsafe request is refused and changes nothing.
@@ -10,10 +10,11 @@ use raft::quorum::Quorum;
 use raft::raft::{ProposeError, Raft};
 use raft::requests::{MembershipChange, ReconfigureError, TransferError};
 use raft::state_machine::StateMachine;
+use raft::target::Target;
 use wal::Device;
 
 use crate::shard::Shard;
-use crate::turn::decide;
+use crate::shard::membership::orders::OrderError;
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// Starts a transfer of the group's leadership to another node.
@@ -21,7 +22,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// # Errors
     /// If this replica is not the leader, or the other node cannot become the leader.
     pub fn transfer(&mut self, group: GroupId, to: NodeId, now: Time) -> Result<(), TransferError> {
-        self.command(group, now, |raft| raft.transfer(to, now))
+        self.shared
+            .command(group, now, |raft| raft.transfer(to, now))
             .unwrap_or(Err(TransferError::NotLeader { leader: None }))
     }
 
@@ -35,7 +37,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         change: &MembershipChange,
         now: Time,
     ) -> Result<Index, ReconfigureError> {
-        self.command(group, now, |raft| raft.change_membership(change))
+        self.shared
+            .command(group, now, |raft| raft.change_membership(change))
             .unwrap_or(Err(unknown()))
     }
 
@@ -44,7 +47,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// # Errors
     /// The same as for [`Shard::change_membership`].
     pub fn leave_joint(&mut self, group: GroupId, now: Time) -> Result<Index, ReconfigureError> {
-        self.command(group, now, Raft::leave_joint)
+        self.shared
+            .command(group, now, Raft::leave_joint)
             .unwrap_or(Err(unknown()))
     }
 
@@ -59,23 +63,33 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         quorum: Quorum,
         now: Time,
     ) -> Result<Index, ReconfigureError> {
-        self.command(group, now, |raft| raft.change_quorum(quorum))
+        self.shared
+            .command(group, now, |raft| raft.change_quorum(quorum))
             .unwrap_or(Err(unknown()))
     }
 
-    /// Calls a method of the group's Raft instance and carries out its effects. Returns `None` if
-    /// this core does not have the group.
-    pub(super) fn command<R>(
-        &mut self,
-        group: GroupId,
-        now: Time,
-        question: impl FnOnce(&mut Raft) -> R,
-    ) -> Option<R> {
-        let slot = *self.groups.slots.get(&group)?;
-        let replica = &mut self.groups.replicas[slot as usize];
-        let answer = question(&mut replica.raft);
-        decide::carry(replica, slot, &mut self.turn, now);
-        Some(answer)
+    /// Proposes a target configuration for a group. Does nothing unless this node leads the group,
+    /// no other change is in progress, and a quorum of the voters supports the target's level.
+    ///
+    /// # Errors
+    /// If the target is invalid, so that repeating the call would not help.
+    pub fn order(&mut self, group: GroupId, target: &Target, now: Time) -> Result<(), OrderError> {
+        self.members
+            .propose_target(&mut self.shared, group, target, now)
+    }
+
+    /// Begins or continues a graceful shutdown. Once the node is to stop, call it before every
+    /// turn. Returns `None` when the core may exit, and otherwise the latest time for the next
+    /// turn.
+    pub fn leave(&mut self, now: Time) -> Option<Time> {
+        self.shutdown.advance(&mut self.shared, now)
+    }
+
+    /// Works like [`Self::leave`] for a core that may not exit yet, and returns the latest time for
+    /// the next turn. From now on the core refuses every write that is not one of `operations`.
+    #[doc(hidden)]
+    pub fn linger(&mut self, now: Time, operations: &'static [u8]) -> Time {
+        self.shutdown.linger(&mut self.shared, now, operations)
     }
 }
 

@@ -1,58 +1,72 @@
 //! Schedules the background work of a turn, such as truncation, serving and fetching files,
 //! snapshots, chapters and sealing.
 
+mod recalls;
+
 use net::transport::Transport;
 use raft::ids::Time;
-use raft::state_machine::StateMachine;
 use wal::Device;
 use wal::archive::Completion;
 
-use crate::context::{Slice, Wants};
+use crate::context::{Context, Interfaces, Slice, Wants};
+use crate::history::Histories;
+use crate::io::Io;
 use crate::limits;
-use crate::shard::Shard;
-use crate::snapshot::old_history;
-use crate::snapshot::{chapter_scrub, state_upload};
+use crate::log_space::LogSpace;
+use crate::shard::reads::queues::Reads;
+use crate::snapshot::{Snapshots, chapter_scrub, old_history, state_upload};
+use crate::turn::Turn;
 
-impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
+/// The background services of one shard.
+pub(crate) struct Background {
+    pub(crate) snapshots: Snapshots,
+    pub(crate) history: Histories,
+    pub(crate) log_space: LogSpace,
+}
+
+impl Background {
     /// Does background work within this turn's time budget. `began` is the start of the turn, and
-    /// `is_busy` says whether client work waits for the turn to end.
-    pub(crate) fn maintenance(
+    /// `is_busy` says whether client work waits for the turn to end. Returns `None` if there is no
+    /// such work.
+    pub(super) fn run(
         &mut self,
+        context: &mut Context<'_, impl Interfaces>,
+        reads: &mut Reads,
         began: Time,
         is_busy: bool,
         now: &dyn Fn() -> Time,
-    ) -> Wants {
-        let grown = self.turn.write_queue.grown.drain(..);
+    ) -> Option<Wants> {
+        let grown = context.turn.write_queue.grown.drain(..);
         self.snapshots.maintenance.snapshots.extend(grown);
-        let is_done = self.has_no_maintenance();
+        let is_done = self.is_idle(context.turn, context.io);
         if is_done || !is_busy {
-            self.turn.activity.unhurried_at = began;
+            context.turn.activity.unhurried_at = began;
         }
         if is_done {
-            return Wants::Wait(None);
+            return None;
         }
-        let has_grown = self.has_log_grown();
-        self.ended(now());
-        let (mut context, snapshots, history, log_space) = self.lend();
-        snapshots.scrub_chapters(&mut context, now());
-        history.offload(&mut context, now());
+        let has_grown = self.has_log_grown(context.turn, context.io);
+        self.ended(context, now());
+        let (snapshots, history) = (&mut self.snapshots, &mut self.history);
+        snapshots.scrub_chapters(context, now());
+        history.offload(context, now());
         if let Some(cluster) = history.sealing.history.map(|history| history.cluster) {
-            snapshots.upload_states(&mut context, &mut history.offloading, cluster, now());
+            snapshots.upload_states(context, &mut history.offloading, cluster, now());
         }
         if has_grown {
-            log_space.relieve(&mut context, (snapshots, history));
+            self.log_space.relieve(context, snapshots, history);
         }
-        let old = self.tend_old_history(now());
-        let mut slice = self.slice(began, is_busy, now());
-        let (mut context, snapshots, history, _) = self.lend();
-        let served = snapshots.serve(&mut context, now());
-        let fetched = snapshots.fetch(&mut context, history, &mut slice, now);
-        let remembered = history.remember(&mut context, &mut slice, now);
+        let old = self.tend_old_history(context, reads, now());
+        let mut slice = self.slice(context, began, is_busy, now());
+        let (snapshots, history) = (&mut self.snapshots, &mut self.history);
+        let served = snapshots.serve(context, now());
+        let fetched = snapshots.fetch(context, history, &mut slice, now);
+        let remembered = history.remember(context, &mut slice, now);
         let is_installing = !snapshots.fetches.is_empty();
         if history.is_backing_up() {
             // A long snapshot would otherwise use up every slice, and hold the backup back.
             let mut half = slice.take_half(now());
-            history.seal(&mut context, &mut half, is_installing, now);
+            history.seal(context, &mut half, is_installing, now);
             slice.bytes += half.bytes;
         }
         let made = snapshots.maintenance.make(
@@ -62,28 +76,21 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             &mut slice,
             now,
         );
-        let sealed = history.seal(&mut context, &mut slice, is_installing, now);
-        if self.snapshots.old.is_lacking {
-            self.tell_lacking();
-        }
-        served
-            .and(fetched)
-            .and(made)
-            .and(sealed)
-            .and(remembered)
-            .and(old)
+        let sealed = history.seal(context, &mut slice, is_installing, now);
+        let wants = served.and(fetched).and(made).and(sealed);
+        Some(wants.and(remembered).and(old))
     }
 
     /// Returns whether no background work is in progress and the log needs no check for truncation.
-    pub(crate) fn has_no_maintenance(&self) -> bool {
+    pub(super) fn is_idle(&self, turn: &Turn, io: &Io<impl Device, impl Transport>) -> bool {
         self.snapshots.is_idle()
-            && self.io.removing == 0
+            && io.removing == 0
             && self.history.is_idle()
-            && !self.has_log_grown()
+            && !self.has_log_grown(turn, io)
     }
 
-    fn has_log_grown(&self) -> bool {
-        self.turn.look_at_log || self.io.wal.segments().0 != self.log_space.seen_segments
+    fn has_log_grown(&self, turn: &Turn, io: &Io<impl Device, impl Transport>) -> bool {
+        turn.look_at_log || io.wal.segments().0 != self.log_space.seen_segments
     }
 
     /// Returns this turn's budget for background work, and informs the archive whether its files
@@ -92,24 +99,28 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// The budget is minimal during a short burst of requests, and is a share of the turn's
     /// duration under sustained load. It is larger when memory or the log is short of space, and when
     /// the backup falls behind.
-    fn slice(&mut self, began: Time, is_busy: bool, now: Time) -> Slice {
+    fn slice(
+        &mut self,
+        context: &mut Context<'_, impl Interfaces>,
+        began: Time,
+        is_busy: bool,
+        now: Time,
+    ) -> Slice {
         let spent = now.since(began);
         // Chapters get more time as the state that waits for them approaches its memory limit.
-        let snapshot_bytes = self.turn.write_queue.snapshot_bytes;
+        let snapshot_bytes = context.turn.write_queue.snapshot_bytes;
         let slot = self.snapshots.maintenance.first_in_progress();
-        let replica = slot.map(|slot| &self.groups.replicas[slot as usize]);
+        let replica = slot.map(|slot| &context.groups.replicas[slot as usize]);
         let (waits, most) = replica.map_or((0, 0), |replica| replica.backlog(snapshot_bytes));
         let quarters = (4 * waits).checked_div(most).unwrap_or(0);
         let hurries = replica.is_some_and(|replica| replica.needs_chapters_soon(snapshot_bytes));
-        let presses = self.io.presses(&self.setup);
+        let presses = context.io.presses(context.setup);
         let maintenance = &self.snapshots.maintenance;
-        let is_late = maintenance.is_late(&self.groups.replicas, snapshot_bytes);
+        let is_late = maintenance.is_late(&context.groups.replicas, snapshot_bytes);
         let is_awaited =
             !self.history.offloading.states_due.is_empty() || !self.snapshots.old.late.is_empty();
-        self.io
-            .archive
-            .hurry(hurries || presses || is_late || is_awaited);
-        let has_waited = now.since(self.turn.activity.unhurried_at);
+        (context.io.archive).hurry(hurries || presses || is_late || is_awaited);
+        let has_waited = now.since(context.turn.activity.unhurried_at);
         let nanos = if !is_busy {
             limits::MAINTENANCE_NS_IDLE
         } else if presses || quarters >= 4 || self.history.is_backup_late() {
@@ -128,9 +139,8 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
 
     /// Polls the archive, and passes each finished or failed file operation to the service that
     /// started it.
-    fn ended(&mut self, now: Time) {
-        let (mut context, snapshots, history, _) = self.lend();
-        let context = &mut context;
+    fn ended(&mut self, context: &mut Context<'_, impl Interfaces>, now: Time) {
+        let (snapshots, history) = (&mut self.snapshots, &mut self.history);
         let mut completions = std::mem::take(&mut context.io.completions);
         context.io.archive.poll(now.0, &mut completions);
         for completion in completions.drain(..) {
@@ -179,15 +189,17 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     }
 
     /// Runs the periodic housekeeping of the background services. It is called at every heartbeat.
-    pub(crate) fn tidy_up(&mut self, now: Time) {
-        if self.setup.retention.snapshot_bytes > 0 {
-            self.turn.look_at_log = true;
+    pub(super) fn tidy_up(&mut self, context: &mut Context<'_, impl Interfaces>, now: Time) {
+        if context.setup.retention.snapshot_bytes > 0 {
+            context.turn.look_at_log = true;
         }
-        let (mut context, snapshots, history, log_space) = self.lend();
-        log_space.cover_corruption(&mut context, (snapshots, history), now);
-        snapshots.scrub_chapters(&mut context, now);
-        history.tend(&mut context, now);
-        snapshots.tidy_up(&mut context, now);
-        snapshots.old.tick(&context, &history.offloading, now);
+        let (snapshots, history) = (&mut self.snapshots, &mut self.history);
+        self.log_space
+            .cover_corruption(context, snapshots, history, now);
+        snapshots.scrub_chapters(context, now);
+        history.tend(context, now);
+        snapshots.tidy_up(context, now);
+        snapshots.old.tick(context, &history.offloading, now);
+        history.look_for_gaps(context, now);
     }
 }

@@ -1,100 +1,31 @@
-//! The methods with which the driver configures and inspects a shard between two turns.
+//! The methods with which the driver inspects a shard between two turns.
+
+use net::transport::Transport;
+use raft::ids::{GroupId, Index, NodeId, Time};
+use raft::state_machine::StateMachine;
+use wal::record::RECORD_HEADER_BYTES;
+use wal::{Device, Stats};
 
 use crate::group::entry::HEAD_BYTES;
 use crate::group::fault::Fault;
 use crate::group::replica::Replica;
-use crate::group::sealed_segments::{History, SealCounts, SealedSegments};
+use crate::group::sealed_segments::{SealCounts, SealedSegments};
 use crate::history::HistoryCounts;
-use crate::history::offload::StoreClient;
 use crate::metrics::counts::MaintenanceCounts;
 use crate::metrics::incident::Incident;
 use crate::metrics::notice::Notice;
+use crate::metrics::report::CoreReport;
 use crate::metrics::slow::SlowRequest;
-use crate::shard::{Counts, Shard, StatusExtension};
+use crate::shard::status::{ShardView, inspect};
+use crate::shard::{Counts, Shard};
 use crate::turn::reply::ReplyCounts;
-use raft::ids::{GroupId, Index, NodeId, Time};
-use raft::state_machine::StateMachine;
-use std::net::SocketAddr;
-use wal::archive::ArchiveError;
-use wal::record::RECORD_HEADER_BYTES;
-use wal::{Device, Stats};
 
 impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
-    /// Sets the callback whose result appears as the field `beside` in this core's status.
-    pub fn set_status_extension(&mut self, status_extension: StatusExtension) {
-        self.metrics.status_extension = Some(status_extension);
-    }
-
-    /// Sets the callback that answers a request for the status with the argument
-    /// [`ANNEX`](crate::metrics::ANNEX).
-    pub fn set_status_annex(&mut self, annex: crate::metrics::StatusAnnex) {
-        self.metrics.status_annex = Some(annex);
-    }
-
     /// Keeps this many of the slowest recent writes and of the slowest reads from now on, and brings the
     /// caller's `copy` of them up to date. With 0, which is the default, the core records nothing.
     pub fn slow_requests(&mut self, most: usize, copy: &mut Vec<SlowRequest>, now: Time) {
-        self.metrics.slow.keep(most);
-        self.metrics.slow.refresh(copy, now);
-    }
-
-    /// Sets the address of core 0 of each node, in the order of the layout, for clients that know
-    /// only one node.
-    pub fn set_addresses(&mut self, addresses: Vec<SocketAddr>) {
-        for (node, address) in self.setup.nodes.iter().zip(&addresses) {
-            self.cluster
-                .directory
-                .set(*node, &address.to_string(), false);
-        }
-        self.cluster.addresses = addresses;
-    }
-
-    pub(super) fn replica(&self, group: GroupId) -> Option<&Replica<M>> {
-        self.groups
-            .slots
-            .get(&group)
-            .map(|slot| &self.groups.replicas[*slot as usize])
-    }
-
-    /// Makes the shard keep truncated entries in sealed segments, and opens the existing segments.
-    /// Call it before the first turn.
-    ///
-    /// This method ignores segments that cannot be opened. Prefer [`Shard::open_history`].
-    pub fn keep_history(&mut self, history: History) {
-        let _ = self.open_history(history);
-    }
-
-    /// Does the same as [`Shard::keep_history`], but fails if the process lacks a resource to open
-    /// the segments.
-    ///
-    /// # Errors
-    /// If the segments cannot be listed, or one cannot be opened for lack of a resource such as
-    /// file descriptors. The shard must not run then, because it would overwrite segments that it
-    /// does not know.
-    pub fn open_history(&mut self, history: History) -> Result<(), ArchiveError> {
-        let (archive, faults) = (&mut *self.io.archive, &mut self.metrics.faults);
-        self.history
-            .keep(history, archive, &mut self.groups, faults)?;
-        let shortage = faults.iter().find_map(|fault| fault.why.shortage());
-        shortage.map_or(Ok(()), |lack| Err(ArchiveError::Io(lack.errno())))
-    }
-
-    /// Sets the client of the object store to which this node uploads the sealed segments of the
-    /// groups that it leads.
-    pub fn set_store_client(&mut self, store_client: Box<dyn StoreClient>) {
-        self.history.set_store_client(store_client);
-    }
-
-    /// Returns whether writes must be refused because sealed segments cannot be uploaded and the
-    /// log is almost full.
-    pub(crate) fn is_cut_off(&self) -> bool {
-        self.history.is_cut_off(&self.io, &self.setup)
-    }
-
-    /// Returns whether a full log is likely to get free space soon, because local files or uploads
-    /// are making progress.
-    pub(crate) fn expects_space(&self, now: Time) -> bool {
-        self.history.expects_space(&self.metrics.space, now)
+        self.shared.metrics.slow.keep(most);
+        self.shared.metrics.slow.refresh(copy, now);
     }
 
     /// Returns whether a chapter that is read in place has become unreadable. When the shard is
@@ -106,19 +37,19 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
     /// Returns the group's leader, as far as this node knows.
     #[must_use]
     pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
-        self.replica(group)?.raft.leader()
+        self.shared.groups.replica(group)?.raft.leader()
     }
 
     /// Returns the group's state machine, if this core has the group.
     #[must_use]
     pub fn machine_of(&self, group: GroupId) -> Option<&M> {
-        Some(&self.replica(group)?.machine)
+        Some(&self.shared.groups.replica(group)?.machine)
     }
 
     /// Returns the group's applied index and the digest of its state.
     #[must_use]
     pub fn digest_of(&self, group: GroupId) -> Option<(Index, u128)> {
-        let replica = self.replica(group)?;
+        let replica = self.shared.groups.replica(group)?;
         Some((replica.applied, replica.machine.digest()))
     }
 
@@ -126,23 +57,24 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
     /// invariant checks in tests.
     #[must_use]
     pub fn replicas(&self) -> &[Replica<M>] {
-        &self.groups.replicas
+        &self.shared.groups.replicas
     }
 
     /// Appends to `touched` the indexes in [`Shard::replicas`] of the replicas that received input
     /// since the last call. All others are unchanged, so invariant checks that run after every turn
     /// can skip them.
     pub fn take_touched(&mut self, touched: &mut Vec<u32>) {
-        for slot in &self.turn.touched {
-            self.groups.replicas[*slot as usize].is_touched = false;
+        for slot in &self.shared.turn.touched {
+            self.shared.groups.replicas[*slot as usize].is_touched = false;
         }
-        touched.append(&mut self.turn.touched);
+        touched.append(&mut self.shared.turn.touched);
     }
 
     /// Plants a deliberate bug in the Raft instance of every group of the core.
     #[cfg(feature = "mutants")]
     pub fn plant(&mut self, mutant: raft::mutants::Mutant) {
-        self.groups
+        self.shared
+            .groups
             .replicas
             .iter_mut()
             .for_each(|replica| replica.raft.plant(mutant));
@@ -151,37 +83,37 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
     /// Returns the counters of turns, requests and messages since the start.
     #[must_use]
     pub fn counts(&self) -> Counts {
-        self.metrics.counts
+        self.shared.metrics.counts
     }
 
     /// Returns the counters of answered and refused requests since the start.
     #[must_use]
     pub fn reply_counts(&self) -> ReplyCounts {
-        self.turn.replies.counts
+        self.shared.turn.replies.counts
     }
 
     /// Returns the counters of snapshots, chapters, truncations and repairs since the start.
     #[must_use]
     pub fn maintenance_counts(&self) -> MaintenanceCounts {
-        self.metrics.maintenance
+        self.shared.metrics.maintenance
     }
 
     /// Returns the counters of segments that were sealed, uploaded and deleted since the start.
     #[must_use]
     pub fn seal_counts(&self) -> SealCounts {
-        self.history.sealing.counts
+        self.background.history.sealing.counts
     }
 
     /// Returns the counters of history reads since the start.
     #[must_use]
     pub fn history_counts(&self) -> HistoryCounts {
-        self.history.reads.counts
+        self.background.history.reads.counts
     }
 
     /// Returns the sealed segments of a group.
     #[must_use]
     pub fn sealed_of(&self, group: GroupId) -> Option<&SealedSegments> {
-        Some(&self.replica(group)?.files.sealed)
+        Some(&self.shared.groups.replica(group)?.files.sealed)
     }
 
     /// Returns the first and the last index of the group's entries in the log.
@@ -204,20 +136,23 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
     /// became corrupt later and are not repaired yet.
     #[must_use]
     pub fn faults(&self) -> &[Fault] {
-        &self.metrics.faults
+        &self.shared.metrics.faults
     }
 
     /// Returns the number of groups that are fetching a snapshot, and the number of snapshots that
     /// are kept for fetching peers.
     #[must_use]
     pub fn transfers_open(&self) -> (usize, usize) {
-        (self.snapshots.fetches.len(), self.snapshots.serves.pins())
+        (
+            self.background.snapshots.fetches.len(),
+            self.background.snapshots.serves.pins(),
+        )
     }
 
     /// Returns the number of findings of damage in the log, at startup and since.
     #[must_use]
     pub const fn damage_found(&self) -> u64 {
-        self.metrics.condition.damaged
+        self.shared.metrics.condition.damaged
     }
 
     /// Returns the total size in bytes of the segments that the log uses.
@@ -234,18 +169,84 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
 
     /// Calls `taken` with the notices since the last call, in order.
     pub fn take_notices(&mut self, mut taken: impl FnMut(Notice)) {
-        self.turn.notices.take(&mut taken);
+        self.shared.turn.notices.take(&mut taken);
     }
 
     /// Calls `taken` with the incidents since the last call, in order.
     pub fn take_incidents(&mut self, taken: impl FnMut(Incident)) {
-        if !self.metrics.incidents.is_empty() {
-            self.metrics.incidents.drain(..).for_each(taken);
+        if !self.shared.metrics.incidents.is_empty() {
+            self.shared.metrics.incidents.drain(..).for_each(taken);
         }
     }
 
     /// Returns the network transport, for use by the driver.
     pub fn transport(&mut self) -> &mut T {
         &mut self.io.transport
+    }
+}
+
+impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
+    /// Returns the JSON document that answers a status request, with the groups from `from` on.
+    #[must_use]
+    pub fn status_page(&self, from: u64, now: Time, wall: u64) -> Vec<u8> {
+        inspect::status(&ShardView::of(self), from, now, wall)
+    }
+
+    /// Returns the time at which the next heartbeat is due. It changes with each heartbeat, so a
+    /// driver can notice heartbeats without reading a clock.
+    #[must_use]
+    pub const fn next_heartbeat(&self) -> Time {
+        self.shared.turn.next_heartbeat
+    }
+
+    /// Refreshes a report that this shard has filled before, or fills an empty one.
+    pub fn report(&self, report: &mut CoreReport, now: Time, wall: u64) {
+        ShardView::of(self).refresh(report, now, wall);
+    }
+
+    /// Returns whether the node may be a copy that does not belong to the cluster. It must then not
+    /// forward client requests.
+    #[must_use]
+    pub const fn is_withheld(&self) -> bool {
+        self.disk_loss.admission.is_withheld
+    }
+
+    /// Returns whether this node knows that its log is complete, and would still know it after a
+    /// power failure.
+    #[must_use]
+    pub fn remembers_all(&self) -> bool {
+        self.disk_loss.positions.is_sure()
+    }
+
+    /// Returns the nodes with their hosts and ports, if they have changed since the last call.
+    pub fn take_nodes(&mut self) -> Option<Vec<(NodeId, String)>> {
+        let directory = &mut self.shared.cluster.directory;
+        std::mem::take(&mut directory.has_news).then(|| {
+            let nodes = self.shared.setup.nodes.iter();
+            nodes
+                .map(|node| (*node, directory.text(*node).to_owned()))
+                .collect()
+        })
+    }
+
+    /// Returns the number of reads that have their read index and are not answered yet, and the
+    /// bytes that are reserved for replies to reads.
+    #[must_use]
+    pub fn reads_open(&self) -> (usize, usize) {
+        (self.clients.reads.len(), self.clients.reads.bytes().1)
+    }
+
+    /// Returns the nanoseconds by which this node's clock is ahead of the majority's, which is
+    /// negative if it is behind. Returns `None` if the clocks agree.
+    #[must_use]
+    pub fn clock_error(&self) -> Option<i64> {
+        self.shared.cluster.time.away().map(|(_, by)| by)
+    }
+
+    /// Returns the encrypted peer that this node, which has neither keys nor data, has met. The
+    /// driver must then stop the node.
+    #[must_use]
+    pub const fn lacks_keys_of(&self) -> Option<NodeId> {
+        self.shared.cluster.encryption.refused_by
     }
 }

@@ -1,178 +1,104 @@
 //! Dispatches the network events of a shard: frames from clients and peers, and connections that
 //! open or close.
 
-use net::envelope::{Envelope, GroupMessage};
 use net::fetch::{FetchHead, PartHead, PartStatus};
 use net::frame::Kind;
 use net::transport::{ConnectionId, Event, Frame, Remote, Transport};
 use raft::ids::{GroupId, NodeId, Time};
-use raft::message::Message;
 use raft::state_machine::StateMachine;
 use wal::Device;
 
 use crate::clock::Clock;
-use crate::group::era;
-use crate::history;
-use crate::limits;
 use crate::metrics::notice::Notice;
-use crate::mutants::{Mutant, is_planted};
+use crate::operations::{NODES, ORDER, UNFINISHED};
 use crate::peers::cluster_time::AgreedClock;
-use crate::peers::packet::{self, PacketError};
 use crate::peers::question::{CLOCK, DISTANCES, ENCRYPTION, LOG_END, POSITION, SITE, STANDINGS};
-use crate::peers::relay::Label;
-use crate::shard::Shard;
-use crate::shard::orders::CORE;
-use crate::shard::reads::{CANCEL, CLAIM, PROBE};
-use crate::shard::unfinished::UNFINISHED;
+use crate::shard::membership::orders::{self, CORE};
+use crate::shard::reads::demands;
+use crate::shard::shared::Shared;
+use crate::shard::sites::succession;
+use crate::shard::status::report_queue::ReportRequest;
+use crate::shard::status::{ShardView, inspect, unfinished};
+use crate::shard::{Shard, envelopes};
 use crate::turn::decide;
-use crate::turn::receive::{self, Received};
 use crate::turn::reply::Status;
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
-    pub(crate) fn event(&mut self, event: Event, now: Time, clock: &AgreedClock<'_, impl Clock>) {
+    /// Handles the events that have arrived. Returns the time after polling, and whether there were any.
+    pub(super) fn receive(
+        &mut self,
+        began: Time,
+        clock: &AgreedClock<'_, impl Clock>,
+    ) -> (Time, bool) {
+        let mut events = std::mem::take(&mut self.shared.turn.events);
+        self.io.transport.poll(&mut events);
+        let busy = !events.is_empty();
+        // Read the clock again, or two stages would both count the time until the events arrived.
+        let now = if busy { clock.now() } else { began };
+        for event in events.drain(..) {
+            self.event(event, now, clock);
+        }
+        self.shared.turn.events = events;
+        (now, busy)
+    }
+
+    fn event(&mut self, event: Event, now: Time, clock: &AgreedClock<'_, impl Clock>) {
         // Envelopes and sent replies alone do not need a full turn. An envelope may be only a
         // heartbeat, and a sent reply is only measured.
-        self.turn.activity.has_news |= match &event {
+        self.shared.turn.activity.has_news |= match &event {
             Event::Received(_, frame) => frame.kind != Kind::ENVELOPE,
             Event::Opened(..) | Event::Closed(_) => true,
             Event::Sent(..) => false,
         };
-        let Some(event) = self.confine(event, now, clock) else {
+        let (shared, io, clients) = (&mut self.shared, &mut self.io, &mut self.clients);
+        let Some(event) = (clients.access).confine(shared, &io.transport, event, now, clock) else {
             return;
         };
+        let (turn, background) = (&mut shared.turn, &mut self.background);
         match event {
             Event::Opened(connection, Remote::Peer { node, incarnation }) => {
                 self.peer_opened(connection, NodeId(node), incarnation, now);
             }
             Event::Opened(_, Remote::Client) => {}
-            Event::Received(connection, frame) => match frame.kind {
-                Kind::REQUEST => self.request(connection, frame, now),
-                Kind::ENVELOPE => self.envelope(connection, &frame, now),
-                Kind::FETCH => {
-                    if !self.question(connection, &frame, clock) {
-                        self.malformed(connection);
+            Event::Received(connection, frame) => {
+                let is_valid = match frame.kind {
+                    Kind::REQUEST => {
+                        clients.request(shared, io, background, connection, frame, now)
                     }
-                }
-                Kind::PART => {
-                    if !self.answer(&frame, now) {
-                        self.malformed(connection);
+                    Kind::ENVELOPE => {
+                        let comparisons = &mut self.disk_loss.comparisons;
+                        envelopes::receive(shared, comparisons, &io.wal, connection, &frame, now)
                     }
+                    Kind::FETCH => self.question(connection, &frame, clock),
+                    Kind::PART => self.answer(&frame, now),
+                    Kind::INSPECT => {
+                        let reports = &mut clients.reports;
+                        reports.asked_to_inspect(turn, &mut io.transport, connection, &frame)
+                    }
+                    _ => false,
+                };
+                if !is_valid {
+                    self.shared.malformed(&mut self.io.transport, connection);
                 }
-                Kind::INSPECT => self.asked_to_inspect(connection, &frame),
-                _ => self.malformed(connection),
-            },
+            }
             Event::Sent(connection, token, at) => {
-                self.reads.sent(connection, token, now);
-                let (at, metrics) = (Time(at), &mut self.metrics);
-                if let Some(answered) = self.turn.replies.measure(token, at, &mut metrics.watch) {
+                clients.reads.sent(connection, token, now);
+                let (at, metrics) = (Time(at), &mut shared.metrics);
+                if let Some(answered) = turn.replies.measure(token, at, &mut metrics.watch) {
                     metrics.slow.offer(answered, at);
                 }
             }
-            Event::Closed(connection) => match self.cluster.peers.by_connection(connection) {
+            Event::Closed(connection) => match shared.cluster.peers.by_connection(connection) {
                 Some(peer) => {
                     peer.closed();
                     peer.closed_at = Some(now);
-                    self.turn.notices.tell(Notice::PeerDisconnected(peer.node));
+                    turn.notices.tell(Notice::PeerDisconnected(peer.node));
                     peer.failed(now);
                     let node = peer.node;
-                    self.lose_leader(node, now);
+                    succession::lose_leader(shared, node, now);
                 }
-                None => self.client_closed(connection),
+                None => clients.closed(turn, &mut background.history, connection),
             },
-        }
-    }
-
-    /// Closes a connection that sent an invalid frame, because its later frames cannot be trusted
-    /// either.
-    pub(super) fn malformed(&mut self, connection: ConnectionId) {
-        self.metrics.counts.malformed += 1;
-        self.turn.activity.has_news = true;
-        self.io.transport.close(connection);
-    }
-
-    fn request(&mut self, connection: ConnectionId, mut frame: Frame, now: Time) {
-        self.metrics.counts.requests += 1;
-        let Some(mut head) = receive::parse(&frame) else {
-            self.malformed(connection);
-            return;
-        };
-        let open = self.turn.replies.open.entry(connection).or_insert(0);
-        *open += 1;
-        let admitted = match *open > limits::CONNECTION_REQUESTS_MAX {
-            true => Err(Status::Busy),
-            false => self.name_caller(connection, &mut head, &mut frame),
-        };
-        if let Err(status) = admitted {
-            return self.turn.replies.refuse(connection, &head, status, None);
-        }
-        let group = GroupId(head.group);
-        let wrong =
-            is_planted(Mutant::WrongGroup) && self.metrics.counts.requests.is_multiple_of(29);
-        let neighbour = group.0.wrapping_add(self.setup.cores.into());
-        let group = if wrong && self.groups.slots.contains_key(&GroupId(neighbour)) {
-            GroupId(neighbour)
-        } else {
-            group
-        };
-        let Some(slot) = self.groups.slots.get(&group).copied() else {
-            if group.0 == CORE {
-                self.asked_for_report(connection, &head, &frame.bulk);
-            } else if matches!(group.0, PROBE | CANCEL) {
-                self.asked_about_read(connection, &head, now);
-            } else if group.0 == CLAIM {
-                self.asked_about_claim(connection, &head, &frame.bulk, now);
-            } else if group.0 < self.setup.groups {
-                self.metrics.counts.wrong_core += 1;
-                self.turn
-                    .replies
-                    .redirect(connection, &head, self.setup.core_of(group));
-            } else if !self.demanded(connection, head, frame, now) {
-                self.metrics.counts.unknown_group += 1;
-                self.turn
-                    .replies
-                    .refuse(connection, &head, Status::UnknownGroup, None);
-            }
-            return;
-        };
-        if head.operation == history::ENTRIES {
-            self.limit_unsent();
-            let (mut context, _, history, _) = self.lend();
-            history.asked_for_entries(&mut context, connection, &head, &frame, slot, now);
-            return;
-        }
-        if head.operation == UNFINISHED {
-            return self.asked_for_report(connection, &head, &frame.bulk);
-        }
-        let replica = &mut self.groups.replicas[slot as usize];
-        let received = receive::accept(
-            replica,
-            &mut self.turn.replies,
-            &mut self.turn.waiting,
-            connection,
-            head,
-            frame,
-            now,
-        );
-        if received != Received::Done {
-            self.accepted(slot, now);
-        }
-    }
-
-    /// Passes the request that a replica has just accepted to its next stage.
-    #[inline]
-    pub(super) fn accepted(&mut self, slot: u32, now: Time) {
-        let replica = &mut self.groups.replicas[slot as usize];
-        if let Some(read) = receive::take_local(replica) {
-            self.queue_read(slot, read, now);
-            return;
-        }
-        if !replica.recalls.is_empty() {
-            self.turn.recalling.insert(slot);
-            self.snapshots.old.due.insert(slot);
-        }
-        if !replica.is_asking {
-            replica.is_asking = true;
-            self.turn.asking.push(slot);
         }
     }
 
@@ -184,27 +110,44 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         frame: &Frame,
         clock: &AgreedClock<'_, impl Clock>,
     ) -> bool {
-        let peer = self.cluster.peers.by_connection(connection);
+        let peer = self.shared.cluster.peers.by_connection(connection);
         let Some(node) = peer.map(|peer| peer.node) else {
             return false;
         };
         let Ok(head) = FetchHead::decode(&frame.head) else {
             return false;
         };
+        let (shared, io, disk_loss) =
+            (&mut self.shared, &mut self.io.as_dyn(), &mut self.disk_loss);
+        let (setup, cluster, bulk) = (&shared.setup, &mut shared.cluster, &frame.bulk);
         match head.kind {
-            POSITION => self.peer_told_position(connection, &head),
-            CLOCK => self.tell_clock(connection, &head, clock.own_wall()),
-            DISTANCES => self.tell_distances(connection, &head, clock.now()),
-            ENCRYPTION => return self.heard_encryption(node, &head, &frame.bulk),
-            SITE => return self.heard_site(node, &frame.bulk, clock.now()),
-            LOG_END => self.tell_log_end(connection, &head),
-            STANDINGS => return self.tell_standings(node, &head, &frame.bulk, clock.now()),
+            POSITION => {
+                let positions = &mut disk_loss.positions;
+                if let Some(reply) = positions.record_report(shared, io.wal, node, &head) {
+                    (self.members).peer_told_levels(shared, positions, io, node, head.group);
+                    // If the reply cannot be sent, the peer repeats its request.
+                    let _ = io.transport.send(connection, reply);
+                }
+            }
+            CLOCK => cluster.tell_clock(io.transport, connection, &head, clock.own_wall()),
+            DISTANCES => {
+                cluster.tell_distances(setup, io.transport, connection, &head, clock.now())
+            }
+            ENCRYPTION => {
+                let (groups, metrics) = (&shared.groups, &mut shared.metrics);
+                return cluster.heard_encryption(setup, groups, metrics, node, &head, bulk);
+            }
+            SITE => return self.sites.heard_site(shared, node, bulk, clock.now()),
+            LOG_END => demands::tell_log_end(shared, io.transport, connection, &head),
+            STANDINGS => {
+                let (comparisons, now) = (&mut disk_loss.comparisons, clock.now());
+                return comparisons.tell_standings(shared, io.transport, node, &head, bulk, now);
+            }
             _ => {
-                let replica = self.replica(GroupId(head.group));
+                let replica = shared.groups.replica(GroupId(head.group));
                 let is_permitted =
-                    replica.is_none_or(|one| self.cluster.permits_peer(&one.machine, node));
-                self.snapshots
-                    .asked_for(connection, (node, is_permitted), head);
+                    replica.is_none_or(|one| cluster.permits_peer(&one.machine, node));
+                (self.background.snapshots).asked_for(connection, node, is_permitted, head);
             }
         }
         true
@@ -218,127 +161,114 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         };
         let (head, bulk) = (&head, &frame.bulk);
         let wall = (head.status == PartStatus::Ok).then_some(head.total);
-        if self.cluster.time.answered(head.id, wall, now) {
-            self.cluster.time.heard_of(wall.map_or(0, |_| head.number));
+        let (shared, io) = (&mut self.shared, &mut self.io);
+        if shared.cluster.time.answered(head.id, wall, now) {
+            (shared.cluster.time).heard_of(wall.map_or(0, |_| head.number));
             return true;
         }
-        if self.log_end_came(head, bulk)
-            || self.distances_came(head, bulk)
-            || self.standings_came(head, bulk)
-        {
-            return true;
-        }
-        let (mut context, snapshots, history, log_space) = self.lend();
-        if log_space.lone_came(&mut context, head, bulk, now)
-            || snapshots.chapter_part_came(&mut context, head, bulk, now)
+        let (disk_loss, background) = (&mut self.disk_loss, &mut self.background);
+        let (positions, comparisons) = (&mut disk_loss.positions, &mut disk_loss.comparisons);
+        let (snapshots, log_space) = (&mut background.snapshots, &mut background.log_space);
+        if demands::log_end_came(&mut shared.turn, head, bulk)
+            || shared.cluster.distances_came(head, bulk)
+            || comparisons.standings_came(&shared.groups, head, bulk)
+            || log_space.lone_came(&mut shared.context(io), head, bulk, now)
+            || snapshots.chapter_part_came(&mut shared.context(io), head, bulk, now)
             || snapshots.old.part_came(head, bulk)
-            || history.backfilled(head, bulk, now)
-            || self.position_answered(head, now)
+            || background.history.backfilled(head, bulk, now)
         {
             return true;
         }
-        let (mut context, snapshots, _, log_space) = self.lend();
-        if !log_space.gap_entry_came(&mut context, head, bulk, now) {
-            snapshots.part_came(&mut context, head, bulk, now);
+        if positions.record_reply(shared, comparisons, &mut io.wal, head, now) {
+            // A founding node learns here that it has its original disk, in time to set the level
+            // of its groups' first entries.
+            if !positions.is_sure() {
+                (self.members).look_at_levels(shared, positions, &mut io.as_dyn());
+            }
+        } else if !log_space.gap_entry_came(&mut shared.context(io), head, bulk, now) {
+            snapshots.part_came(&mut shared.context(io), head, bulk, now);
         }
         true
-    }
-
-    fn envelope(&mut self, connection: ConnectionId, frame: &Frame, now: Time) {
-        let Some(peer) = self.cluster.peers.by_connection(connection) else {
-            self.malformed(connection);
-            return;
-        };
-        let from = peer.node;
-        let Ok(envelope) = Envelope::parse(frame) else {
-            self.malformed(connection);
-            return;
-        };
-        peer.hear(envelope.heartbeat, now);
-        let incarnation = peer.incarnation;
-        self.cluster.liveness.heard(from, incarnation, now);
-        self.cluster
-            .liveness
-            .acknowledged(from, Time(envelope.heartbeat.echo));
-        self.metrics.counts.envelopes_in += 1;
-        self.turn.activity.has_news |= envelope.count > 0;
-        for received in envelope.messages() {
-            let Some(slot) = self.groups.slots.get(&GroupId(received.group)).copied() else {
-                self.metrics.counts.unknown_group += 1;
-                continue;
-            };
-            if self.packet(from, slot, &received, now).is_err() {
-                self.turn.stash.clear();
-                self.malformed(connection);
-                return;
-            }
-            self.metrics.counts.messages_in += 1;
-        }
-    }
-
-    fn packet(
-        &mut self,
-        from: NodeId,
-        slot: u32,
-        received: &GroupMessage,
-        now: Time,
-    ) -> Result<(), PacketError> {
-        if let Some(labelled) = Label::parse(&received.message) {
-            return self.relayed((from, slot), received, labelled, now);
-        }
-        let message = packet::decode(&received.message, &received.bulk, &mut self.turn.stash)?;
-        self.step(from, slot, &message, now);
-        Ok(())
-    }
-
-    /// Passes a message, whose entries are in `turn.stash`, to a group's Raft instance. A follower
-    /// that is short of memory drops an append with entries, and its leader sends them again.
-    pub(super) fn step(&mut self, from: NodeId, slot: u32, message: &Message, now: Time) {
-        let last_term = self.groups.replicas[slot as usize].raft.last_id().term;
-        let must_compare =
-            era::is_later(message.term, last_term) && !self.may_follow(from, slot, message);
-        let replica = &mut self.groups.replicas[slot as usize];
-        let is_dropped = !self.turn.stash.is_empty()
-            && self.turn.write_queue.snapshot_bytes > 0
-            && replica.is_overrun()
-            && replica.raft.follows(from, message.term);
-        if !is_dropped && !must_compare {
-            replica
-                .raft
-                .step(from, message, now, &self.cluster.liveness);
-        }
-        decide::carry(replica, slot, &mut self.turn, now);
     }
 
     /// Handles a new connection to a peer. Messages on an earlier connection may be lost, so every
     /// group restarts its replication with that node.
     fn peer_opened(&mut self, connection: ConnectionId, node: NodeId, incarnation: u64, now: Time) {
-        self.add_peer(node);
-        let Some(peer) = self.cluster.peers.get_mut(node) else {
-            self.malformed(connection);
-            return;
+        let (shared, io, disk_loss) =
+            (&mut self.shared, &mut self.io.as_dyn(), &mut self.disk_loss);
+        let (members, snapshots) = (&mut self.members, &mut self.background.snapshots);
+        members.add_peer(shared, &mut disk_loss.positions, node);
+        let Some(peer) = shared.cluster.peers.get_mut(node) else {
+            return shared.malformed(io.transport, connection);
         };
         if let Some(older) = peer.connection.filter(|older| *older != connection) {
-            self.io.transport.close(older);
+            io.transport.close(older);
             peer.failed(now);
         }
         peer.opened(connection, incarnation);
         peer.quiet_since = now;
-        self.turn.notices.tell(Notice::PeerConnected(node));
+        shared.turn.notices.tell(Notice::PeerConnected(node));
         // Restart the peer's uptime, so that it gets no leadership back immediately even after a
         // short break.
         (peer.alive, peer.alive_since) = (true, now);
-        self.cluster.liveness.heard(node, incarnation, now);
-        self.snapshots.fetches.peer_reset(node, now);
-        self.comparisons.forget_answers_of(node);
-        self.locate_peer(connection, node);
-        self.announce_encryption(node);
-        self.tell_position(node);
-        self.ask_clock(node, now);
-        for slot in 0..self.groups.replicas.len() as u32 {
-            let replica = &mut self.groups.replicas[slot as usize];
+        shared.cluster.liveness.heard(node, incarnation, now);
+        snapshots.fetches.peer_reset(node, now);
+        disk_loss.comparisons.forget_answers_of(node);
+        (self.sites).locate_peer(&mut shared.cluster, io.transport, connection, node);
+        shared.cluster.announce_encryption(io.transport, node);
+        (disk_loss.positions).tell(shared, io, &snapshots.old, members.own_levels(), node);
+        shared.cluster.ask_clock(io.transport, node, now);
+        for (slot, replica) in (0..).zip(&mut shared.groups.replicas) {
             replica.raft.peer_reset(node, now);
-            decide::carry(replica, slot, &mut self.turn, now);
+            decide::carry(replica, slot, &mut shared.turn, now);
+        }
+    }
+
+    /// Makes the next report that a client waits for.
+    pub(super) fn report_once(&mut self, now: Time, clock: &impl Clock) {
+        let (turn, history) = (&mut self.shared.turn, &mut self.background.history);
+        (self.clients).limit_unsent(turn, &mut self.io.transport, history);
+        let Some((connection, request)) = self.clients.reports.pop() else {
+            return;
+        };
+        turn.activity.has_news = true;
+        let (head, body) = match request {
+            ReportRequest::Inspection(head) => {
+                let report = inspect::answer(&ShardView::of(self), &head, now, clock.wall());
+                self.shared.turn.replies.other(connection, report);
+                return self.shared.turn.replies.count_last();
+            }
+            ReportRequest::Request(head, body) => (head, body),
+        };
+        let slot = self.shared.groups.slots.get(&GroupId(head.group)).copied();
+        if let Some(slot) = slot.filter(|_| head.operation == UNFINISHED) {
+            let Shared { groups, turn, .. } = &mut self.shared;
+            return unfinished::answer(groups, turn, connection, &head, slot, now, clock.wall());
+        }
+        let answer = match (head.group, head.operation) {
+            // A node that may be a copy must not reveal the other nodes' addresses, which both
+            // replies contain.
+            (CORE, NODES | ORDER) if self.is_withheld() => Err(Status::Unavailable),
+            (CORE, NODES) => Ok(serde_json::to_vec(&orders::nodes(&self.shared))),
+            (CORE, ORDER) => {
+                let (members, shared, wal) = (&mut self.members, &mut self.shared, &self.io.wal);
+                let (positions, history) = (&self.disk_loss.positions, &self.background.history);
+                let placed = members.ordered(shared, positions, history, wal, &body, now);
+                (placed.as_ref().map(serde_json::to_vec)).ok_or(Status::Malformed)
+            }
+            _ => {
+                self.shared.metrics.counts.unknown_group += 1;
+                Err(Status::UnknownGroup)
+            }
+        };
+        let replies = &mut self.shared.turn.replies;
+        match answer {
+            Ok(body) => {
+                let body = body.expect("numbers and strings always serialize");
+                replies.answer_without_group(connection, &head, body, now);
+                replies.count_last();
+            }
+            Err(status) => replies.refuse(connection, &head, status, None),
         }
     }
 }

@@ -8,16 +8,15 @@
 //! - After the transfers, the core keeps running for a moment to redirect its clients to the new
 //!   leaders.
 
-use net::transport::Transport;
 use raft::effects::Role;
 use raft::ids::Time;
 use raft::state_machine::StateMachine;
-use wal::Device;
 
+use crate::group::Groups;
 use crate::peers::balance::successor;
-use crate::shard::Shard;
-use crate::turn::decide;
+use crate::shard::shared::Shared;
 use crate::turn::reply::Status;
+use crate::turn::{Turn, decide};
 
 /// The interval at which a stopping core checks whether its leaderships were taken over, in
 /// nanoseconds.
@@ -25,9 +24,15 @@ const LOOK_NS: u64 = 5_000_000;
 /// The time for which a stopping core keeps redirecting clients to the new leaders, in nanoseconds.
 const STAY_NS: u64 = 100_000_000;
 
-/// The progress of one shard's graceful shutdown.
+/// One shard's graceful shutdown.
+#[derive(Default)]
+pub(crate) struct Shutdown {
+    leaving: Option<Leaving>,
+}
+
+/// The progress of a shutdown that has begun.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Leaving {
+struct Leaving {
     /// The time at which the core stops in any case.
     until: Time,
     /// True if leaderships were transferred, so that clients must be redirected.
@@ -38,17 +43,19 @@ pub(crate) struct Leaving {
     operations: Option<&'static [u8]>,
 }
 
-impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
-    /// Begins or continues a graceful shutdown. Once the node is to stop, call it before every
-    /// turn. Returns `None` when the core may exit, and otherwise the latest time for the next
-    /// turn.
-    pub fn leave(&mut self, now: Time) -> Option<Time> {
+impl Shutdown {
+    /// Implements [`crate::Shard::leave`].
+    pub(super) fn advance(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        now: Time,
+    ) -> Option<Time> {
         let mut leaving = match self.leaving {
             Some(leaving) => leaving,
-            None => self.begin_to_leave(now),
+            None => begin_to_leave(shared, now),
         };
         if !leaving.is_done {
-            let (handed_over, is_waiting) = self.hand_over(now);
+            let (handed_over, is_waiting) = hand_over(shared, now);
             leaving.has_handed_over |= handed_over;
             if !is_waiting {
                 leaving.is_done = true;
@@ -61,68 +68,80 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         (now < leaving.until).then_some(next)
     }
 
-    /// Works like [`Self::leave`] for a core that may not exit yet, and returns the latest time for
-    /// the next turn. From now on the core refuses every write that is not one of `operations`.
-    #[doc(hidden)]
-    pub fn linger(&mut self, now: Time, operations: &'static [u8]) -> Time {
-        let next = self.leave(now);
+    /// Implements [`crate::Shard::linger`].
+    pub(super) fn linger(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        now: Time,
+        operations: &'static [u8],
+    ) -> Time {
+        let next = self.advance(shared, now);
         if let Some(leaving) = &mut self.leaving {
             leaving.operations = Some(operations);
         }
         next.unwrap_or(now.plus(LOOK_NS))
     }
 
+    pub(super) const fn has_begun(&self) -> bool {
+        self.leaving.is_some()
+    }
+
     /// Refuses those waiting writes of a group that a lingering core takes no more.
-    pub(crate) fn refuse_late_writes(&mut self, slot: u32) {
+    pub(super) fn refuse_late_writes(
+        &mut self,
+        groups: &mut Groups<impl StateMachine>,
+        turn: &mut Turn,
+        slot: u32,
+    ) {
         let Some(operations) = self.leaving.and_then(|leaving| leaving.operations) else {
             return;
         };
-        let replica = &mut self.groups.replicas[slot as usize];
+        let replica = &mut groups.replicas[slot as usize];
         let waiting = std::mem::take(&mut replica.waiting).into_iter();
         let (taken, late) = waiting.partition(|it| operations.contains(&it.head.operation));
         replica.waiting = late;
-        self.turn.waiting.forget(&replica.waiting);
-        decide::refuse(replica, &mut self.turn.replies, Status::Busy);
+        turn.waiting.forget(&replica.waiting);
+        decide::refuse(replica, &mut turn.replies, Status::Busy);
         replica.waiting = taken;
     }
+}
 
-    fn begin_to_leave(&mut self, now: Time) -> Leaving {
-        self.metrics.health.leaves();
-        let fitness = self.metrics.health.fitness();
-        for peer in self.cluster.peers.iter_mut() {
-            peer.our_fitness = fitness;
-            if peer.connection.is_some() {
-                peer.ensure_begun(now);
-            }
-        }
-        self.turn.activity.was_done = false;
-        Leaving {
-            until: now.plus(2 * self.setup.election_timeout),
-            has_handed_over: false,
-            is_done: false,
-            operations: None,
+fn begin_to_leave(shared: &mut Shared<impl StateMachine>, now: Time) -> Leaving {
+    shared.metrics.health.leaves();
+    let fitness = shared.metrics.health.fitness();
+    for peer in shared.cluster.peers.iter_mut() {
+        peer.our_fitness = fitness;
+        if peer.connection.is_some() {
+            peer.ensure_begun(now);
         }
     }
-
-    /// Requests a transfer for each group that this core leads. Returns whether a transfer was
-    /// begun, and whether a leadership is left that another node could take.
-    fn hand_over(&mut self, now: Time) -> (bool, bool) {
-        let (mut offered, mut is_waiting) = (false, false);
-        for slot in 0..self.groups.replicas.len() as u32 {
-            let replica = &mut self.groups.replicas[slot as usize];
-            if replica.raft.role() != Role::Leader {
-                continue;
-            }
-            let Some(to) = successor(replica, &self.cluster.peers, &self.setup) else {
-                continue;
-            };
-            is_waiting = true;
-            if replica.raft.transfer(to, now).is_ok() {
-                offered = true;
-                self.metrics.counts.transfers += 1;
-                decide::carry(replica, slot, &mut self.turn, now);
-            }
-        }
-        (offered, is_waiting)
+    shared.turn.activity.was_done = false;
+    Leaving {
+        until: now.plus(2 * shared.setup.election_timeout),
+        has_handed_over: false,
+        is_done: false,
+        operations: None,
     }
+}
+
+/// Requests a transfer for each group that this core leads. Returns whether a transfer was
+/// begun, and whether a leadership is left that another node could take.
+fn hand_over(shared: &mut Shared<impl StateMachine>, now: Time) -> (bool, bool) {
+    let (mut offered, mut is_waiting) = (false, false);
+    for slot in 0..shared.groups.replicas.len() as u32 {
+        let replica = &mut shared.groups.replicas[slot as usize];
+        if replica.raft.role() != Role::Leader {
+            continue;
+        }
+        let Some(to) = successor(replica, &shared.cluster.peers, &shared.setup) else {
+            continue;
+        };
+        is_waiting = true;
+        if replica.raft.transfer(to, now).is_ok() {
+            offered = true;
+            shared.metrics.counts.transfers += 1;
+            decide::carry(replica, slot, &mut shared.turn, now);
+        }
+    }
+    (offered, is_waiting)
 }

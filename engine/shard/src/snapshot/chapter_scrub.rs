@@ -65,7 +65,7 @@ pub(crate) struct ChapterScrub {
 impl ChapterScrub {
     /// Creates a scrub that reads `bytes_per_second` and begins with the given chapter. A rate of 0
     /// turns it off.
-    pub(crate) fn new(bytes_per_second: u64, (slot, chapter): (u32, usize), now: Time) -> Self {
+    pub(crate) fn new(bytes_per_second: u64, slot: u32, chapter: usize, now: Time) -> Self {
         Self {
             bucket: (bytes_per_second > 0).then(|| Bucket::new(bytes_per_second, now)),
             slot,
@@ -277,8 +277,9 @@ impl Snapshots {
             let offset = refetch.inward.asked_upto;
             let bytes = (file.length - offset).min(limits::FETCH_PIECE_BYTES as u64);
             let count = usize::try_from(bytes).expect("a piece is small");
-            let which = (kind_number(name.kind), name.number);
-            let Some(id) = context.ask(refetch.from, refetch.slot, which, offset, count) else {
+            let (kind, number) = (kind_number(name.kind), name.number);
+            let Some(id) = context.ask(refetch.from, refetch.slot, kind, number, offset, count)
+            else {
                 break;
             };
             refetch.inward.asked.push_back(Piece {

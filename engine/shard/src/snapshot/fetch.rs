@@ -74,7 +74,7 @@ struct Gathering {
 
 impl Gathering {
     /// Begins a fetch of the manifest's files that are not on the local disk.
-    fn new(manifest: Manifest, (bytes, digest): (Vec<u8>, u128), files: &GroupFiles) -> Box<Self> {
+    fn new(manifest: Manifest, bytes: Vec<u8>, digest: u128, files: &GroupFiles) -> Box<Self> {
         Box::new(Self {
             missing: files.missing(&manifest).collect(),
             manifest,
@@ -165,7 +165,8 @@ impl Fetches {
         };
         let peer = setup.nodes.iter().find(|node| **node != setup.node);
         let mut fetch = Fetch::new(slot, *peer.unwrap_or(&setup.node), manifest.last, now);
-        fetch.stage = FetchStage::Files(Gathering::new(manifest.clone(), manifest.encode(), files));
+        let (bytes, digest) = manifest.encode();
+        fetch.stage = FetchStage::Files(Gathering::new(manifest.clone(), bytes, digest, files));
         files.is_fetching = true;
         self.list.push(fetch);
     }
@@ -233,7 +234,8 @@ impl Fetch {
         let Some(own) = own.filter(|_| self.waits_for_peer()) else {
             return;
         };
-        let mut next = FetchStage::Files(Gathering::new(own.clone(), own.encode(), files));
+        let (bytes, digest) = own.encode();
+        let mut next = FetchStage::Files(Gathering::new(own.clone(), bytes, digest, files));
         if let FetchStage::Files(gathering) = &self.stage {
             if let Some(inward) = &gathering.inward {
                 context.io.archive.abandon(now.0, inward.name);

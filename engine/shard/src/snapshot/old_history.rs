@@ -174,7 +174,8 @@ impl OldHistories {
                     self.submit(
                         context,
                         offloading,
-                        (slot, chapter_name(group, file)),
+                        slot,
+                        chapter_name(group, file),
                         order,
                         now,
                     );
@@ -249,7 +250,8 @@ impl OldHistories {
         &mut self,
         context: &mut Context<'_, I>,
         offloading: &mut Offloading,
-        (slot, name): (u32, Name),
+        slot: u32,
+        name: Name,
         order: FileOrder,
         now: Time,
     ) {
@@ -268,8 +270,8 @@ impl OldHistories {
                         .iter()
                         .filter(|peer| peer.connection.is_some());
                     let peer = connected.map(|peer| peer.node).nth(nth);
-                    let which = (kind_number(FileKind::Chapter), file);
-                    match peer.and_then(|peer| context.ask(peer, slot, which, offset, bytes)) {
+                    let kind = kind_number(FileKind::Chapter);
+                    match peer.and_then(|peer| context.ask(peer, slot, kind, file, offset, bytes)) {
                         Some(id) => _ = self.of_peers.insert(id, (token, now)),
                         None => self.answers.push((token, Err(FileError::Failed))),
                     }

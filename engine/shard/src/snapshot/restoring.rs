@@ -175,7 +175,7 @@ pub fn restore_one<M: StateMachine>(
         has_read(piece.len() as u64);
     }
     for (name, file) in manifest.chapter_files() {
-        lend(archive, (name, file), machine, has_read)?;
+        lend(archive, name, file, machine, has_read)?;
     }
     end_restore(machine, manifest).map_err(fault)
 }
@@ -189,7 +189,8 @@ fn check_length(name: Name, contents: &Contents, file: FileId) -> Result<(), Fau
 /// Opens a chapter and attaches it to a state machine that is being restored.
 pub(crate) fn lend<M: StateMachine>(
     archive: &mut dyn Archive,
-    (name, file): (Name, FileId),
+    name: Name,
+    file: FileId,
     machine: &mut M,
     has_read: &mut dyn FnMut(u64),
 ) -> Result<(), Fault> {

@@ -222,7 +222,8 @@ impl Snapshots {
     pub(crate) fn asked_for(
         &mut self,
         connection: ConnectionId,
-        (node, is_permitted): (NodeId, bool),
+        node: NodeId,
+        is_permitted: bool,
         head: FetchHead,
     ) {
         let ask = Ask {

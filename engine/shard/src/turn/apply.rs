@@ -77,7 +77,7 @@ pub fn apply<M: StateMachine>(
     buffers: (&mut Vec<u8>, &mut Vec<u8>),
     clock: &impl Clock,
 ) -> bool {
-    let has_more = apply_entries(replica, replies, budget, buffers, clock);
+    let has_more = apply_entries(replica, replies, budget, buffers.0, buffers.1, clock);
     for request in take_reads(replica) {
         read(replica, replies, &request, clock.now());
     }
@@ -90,7 +90,8 @@ pub(crate) fn apply_entries<M: StateMachine>(
     replica: &mut Replica<M>,
     replies: &mut Replies,
     budget: &mut Budget,
-    (scratch, room): (&mut Vec<u8>, &mut Vec<u8>),
+    scratch: &mut Vec<u8>,
+    room: &mut Vec<u8>,
     clock: &impl Clock,
 ) -> bool {
     if replica.is_void {
@@ -144,7 +145,7 @@ pub(crate) fn apply_entries<M: StateMachine>(
             }
             Some(mut asked) => {
                 asked.stamps.applied = clock.now();
-                answer(replies, replica, (asked, sites), std::mem::take(scratch));
+                answer(replies, replica, asked, sites, std::mem::take(scratch));
             }
             None => {}
         }
@@ -173,12 +174,7 @@ pub(crate) fn lags<M>(replica: &Replica<M>) -> bool {
 /// Queues the reply to a write, or holds it back if its client or the state machine demands more
 /// copies of the entry.
 #[inline]
-fn answer<M>(
-    replies: &mut Replies,
-    replica: &Replica<M>,
-    (asked, sites): (Asked, u8),
-    body: Vec<u8>,
-) {
+fn answer<M>(replies: &mut Replies, replica: &Replica<M>, asked: Asked, sites: u8, body: Vec<u8>) {
     let position = Position {
         index: asked.index,
         term: replica.raft.term(),

@@ -87,7 +87,8 @@ pub(crate) fn advance<M: StateMachine>(
     replica: &mut Replica<M>,
     slot: u32,
     turn: &mut Turn,
-    (now, time): (Time, u64),
+    now: Time,
+    time: u64,
 ) -> Needs {
     let mut needs = Needs::default();
     if replica.raft.role() != Role::Leader || replica.is_void {
@@ -127,10 +128,9 @@ pub(crate) fn advance<M: StateMachine>(
                 Status::StateFull
             }
             Recall::Ready(entries) => {
-                if entries
-                    .into_iter()
-                    .all(|entry| propose_own(replica, slot, entry, turn, (now, time)))
-                {
+                if entries.into_iter().all(|(operation, body)| {
+                    propose_own(replica, slot, operation, body, turn, now, time)
+                }) {
                     replica
                         .waiting
                         .push_back(receive::prepared(replica, parked.request));
@@ -147,7 +147,7 @@ pub(crate) fn advance<M: StateMachine>(
         turn.replies
             .refuse(*connection, head, refusal, replica.raft.leader());
     }
-    move_horizon(replica, slot, turn, (now, time));
+    move_horizon(replica, slot, turn, now, time);
     needs
 }
 
@@ -193,10 +193,11 @@ fn move_horizon<M: StateMachine>(
     replica: &mut Replica<M>,
     slot: u32,
     turn: &mut Turn,
-    times: (Time, u64),
+    now: Time,
+    time: u64,
 ) {
     if let Some((operation, payload)) = due_horizon(replica)
-        && propose_own(replica, slot, (operation, payload.clone()), turn, times)
+        && propose_own(replica, slot, operation, payload.clone(), turn, now, time)
         && let Some(old) = replica.machine.old_history_mut()
     {
         old.expect(operation, &payload);
@@ -208,9 +209,11 @@ fn move_horizon<M: StateMachine>(
 pub(crate) fn propose_own<M>(
     replica: &mut Replica<M>,
     slot: u32,
-    (operation, body): (u8, Vec<u8>),
+    operation: u8,
+    body: Vec<u8>,
     turn: &mut Turn,
-    (now, time): (Time, u64),
+    now: Time,
+    time: u64,
 ) -> bool {
     let range = replica.raft.propose(1, body.len() as u64);
     if let Ok(range) = &range {

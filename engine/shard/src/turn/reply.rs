@@ -92,6 +92,23 @@ impl Replies {
         self.answer_with_token(connection, head, position, body, stamps);
     }
 
+    /// Queues a successful reply to a request that concerns no group.
+    pub(crate) fn answer_without_group(
+        &mut self,
+        connection: ConnectionId,
+        head: &RequestHead,
+        body: Vec<u8>,
+        now: Time,
+    ) {
+        let position = Position {
+            index: Index(0),
+            term: Term(0),
+            leader: None,
+        };
+        let stamps = Stamps::without_entry(now, now);
+        self.answer(connection, head, position, body, stamps);
+    }
+
     /// Queues a successful reply, and returns the token with which the transport will report that
     /// it was sent.
     pub(crate) fn answer_with_token(

@@ -124,9 +124,10 @@ fn is_followed(crash: u64) -> bool {
 /// Returns the log's files after only the first `sectors` sectors of a write have reached them.
 fn torn(
     mut snapshot: BTreeMap<u32, Vec<u8>>,
-    (slot, offset, bytes): &(u32, u64, Vec<u8>),
+    write: &(u32, u64, Vec<u8>),
     sectors: usize,
 ) -> BTreeMap<u32, Vec<u8>> {
+    let (slot, offset, bytes) = write;
     let bytes = &bytes[..bytes.len().min(sectors * 512)];
     if let Some(into) = snapshot.get_mut(slot) {
         into[*offset as usize..*offset as usize + bytes.len()].copy_from_slice(bytes);

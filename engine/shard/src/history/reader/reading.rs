@@ -68,24 +68,24 @@ impl Reading {
     }
 
     /// Appends as much of an entry as fits into the reply, unpacked as the client sent it.
-    pub(super) fn give(&mut self, of: (u64, u64), head: &[u8], crc: u32, payload: &[u8]) {
+    pub(super) fn give(&mut self, index: u64, term: u64, head: &[u8], crc: u32, payload: &[u8]) {
         let Ok(entry_head) = EntryHead::parse(head) else {
-            return self.give_plain(of, head, crc, payload);
+            return self.give_plain(index, term, head, crc, payload);
         };
         let packed = entry_head.is_packed().then(|| Packed::parse(payload));
         // Clients of the first version understand neither packed payloads nor format levels.
         let head = entry_head.plain();
         match packed.flatten() {
-            None => self.give_plain(of, head.as_bytes(), crc, payload),
+            None => self.give_plain(index, term, head.as_bytes(), crc, payload),
             Some(packed) => {
                 let mut plain = Vec::new();
                 let payload = packed.unpack(&mut plain);
-                self.give_plain(of, head.as_bytes(), packed.crc(), payload);
+                self.give_plain(index, term, head.as_bytes(), packed.crc(), payload);
             }
         }
     }
 
-    fn give_plain(&mut self, (index, term): (u64, u64), head: &[u8], crc: u32, payload: &[u8]) {
+    fn give_plain(&mut self, index: u64, term: u64, head: &[u8], crc: u32, payload: &[u8]) {
         self.offset = self.offset.min(payload.len());
         let rest = &payload[self.offset..];
         let room = limits::HISTORY_REPLY_BYTES - self.out.len() - size_of::<PieceHead>();
@@ -119,8 +119,8 @@ impl Reading {
     }
 
     pub(super) fn give_owned(&mut self, entry: &OwnedEntry) {
-        let of = (entry.index, entry.term);
-        self.give(of, &entry.head, entry.payload_crc, &entry.payload);
+        let (index, term) = (entry.index, entry.term);
+        self.give(index, term, &entry.head, entry.payload_crc, &entry.payload);
     }
 
     /// Continues the read from a sealed segment. Returns false if the segment is invalid or does

@@ -53,7 +53,7 @@ impl fmt::Display for Notice {
                 lost,
                 lacks,
                 is_only_copy,
-            } => write_loss(f, *group, (*lost, *lacks), *is_only_copy),
+            } => write_loss(f, *group, *lost, *lacks, *is_only_copy),
             Self::ReplicaWhole(group) => {
                 write!(f, "group {group}: this replica is complete again")
             }
@@ -85,7 +85,8 @@ impl fmt::Display for Notice {
 fn write_loss(
     f: &mut fmt::Formatter<'_>,
     group: GroupId,
-    (lost, lacks): (Lost, Option<(Index, Index)>),
+    lost: Lost,
+    lacks: Option<(Index, Index)>,
     is_only_copy: bool,
 ) -> fmt::Result {
     write!(f, "group {group}: this replica lost ")?;

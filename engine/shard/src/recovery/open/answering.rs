@@ -18,7 +18,7 @@ use serde_json::json;
 
 use crate::clock::Clock;
 use crate::setup::Setup;
-use crate::shard::inspect;
+use crate::shard::status::inspect;
 
 /// The number of bytes that are read between two polls of the network. Replaying that many bytes of
 /// packed transfers takes a few milliseconds.

@@ -71,7 +71,9 @@ impl<M: StateMachine> Visit for Replay<'_, M> {
 /// reads to `has_read`.
 pub(super) fn recover<D: Device, M: StateMachine>(
     Accepting { setup, accepted }: &Accepting,
-    (device, archive, options): (D, &mut dyn Archive, Options),
+    device: D,
+    archive: &mut dyn Archive,
+    options: Options,
     machine: &mut impl FnMut(GroupId) -> M,
     now: Time,
     has_read: &mut dyn FnMut(u64),

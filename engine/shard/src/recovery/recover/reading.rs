@@ -7,7 +7,7 @@ use crate::group::manifest::Manifest;
 use crate::group::receipt::Receipt;
 use crate::group::shown_terms::ShownTerms;
 use crate::mutants::{Mutant, is_planted};
-use crate::recovery::losses::{GroupLosses, Losses, Verdict};
+use crate::recovery::losses::{self, GroupLosses, Losses, Verdict};
 use crate::turn::apply::raise;
 use bytes::Bytes;
 use raft::config::Damage;
@@ -52,11 +52,10 @@ impl<M: StateMachine> Recovering<M> {
         }
     }
 
-    /// Handles a loss at the current position of the log. The tuple gives the index of a lost entry
-    /// of this group, whether its hard state may be lost, and whether a lost entry may have
-    /// superseded earlier ones. Entries that were already known to be committed cannot have been
-    /// superseded.
-    pub(super) fn lost(&mut self, (entry, hard_state, turns): (Option<Index>, bool, bool)) {
+    /// Handles a loss at the current position of the log. Entries that were already known to be
+    /// committed cannot have been superseded by a lost entry.
+    pub(super) fn lost(&mut self, lost: wal::Lost, group: GroupId) {
+        let (entry, hard_state, turns) = losses::concerns(lost, group.0);
         if hard_state {
             self.losses.lose_hard_state();
         }

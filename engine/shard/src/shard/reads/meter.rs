@@ -51,7 +51,8 @@ impl Share {
     pub(super) fn meter<'a, C>(
         &mut self,
         clock: &'a C,
-        (began, now): (Time, Time),
+        began: Time,
+        now: Time,
         written: u64,
     ) -> Meter<'a, C> {
         if std::mem::replace(&mut self.written, written) != written {
@@ -161,9 +162,9 @@ mod tests {
     }
 
     /// Returns the time that reads get in steps of this length, and the pause after them.
-    fn turn(share: &mut Share, (busy, now): (u64, u64), written: u64, step: u64) -> (u64, u64) {
+    fn turn(share: &mut Share, busy: u64, now: u64, written: u64, step: u64) -> (u64, u64) {
         let clock = Set(Cell::new(now));
-        let mut meter = share.meter(&clock, (Time(now - busy), Time(now)), written);
+        let mut meter = share.meter(&clock, Time(now - busy), Time(now), written);
         while meter.has_time() {
             clock.0.set(clock.0.get() + step);
             meter.spend(LOOK_ROWS);
@@ -176,7 +177,7 @@ mod tests {
     fn a_core_that_has_lost_its_processor_sleeps_between_slices_for_a_while() {
         let mut share = Share::default();
         let mut next = |now: u64| {
-            turn(&mut share, (0, now), 0, 1_000);
+            turn(&mut share, 0, now, 0, 1_000);
             share.next_turn(Time(now), true)
         };
         assert_eq!([next(0), next(LOST_NS / 2)], [Wants::Again; 2]);
@@ -192,7 +193,7 @@ mod tests {
             let mut share = Share::default();
             for now in [0, LOST_NS] {
                 assert_eq!(share.rest(Time(now)), None);
-                turn(&mut share, (0, now), written, 1_000);
+                turn(&mut share, 0, now, written, 1_000);
                 share.next_turn(Time(now), is_used_up);
             }
             let end = Time(LOST_NS + 150_000);
@@ -204,12 +205,16 @@ mod tests {
     #[test]
     fn reads_get_a_slice_or_a_quarter_of_a_turn_and_pause_after_a_slow_step() {
         let (mut share, now) = (Share::default(), 10 * WRITING_NS);
-        assert_eq!(turn(&mut share, (0, now), 1, 1_000), (50_000, 0));
-        assert_eq!(turn(&mut share, (900_000, now), 2, 1_000), (300_000, 0));
-        assert_eq!(turn(&mut share, (0, now), 2, 450_000), (450_000, 1_200_000));
-        let later = (0, now + WRITING_NS);
-        assert_eq!(turn(&mut share, later, 2, 1_000), (200_000, 0));
-        assert_eq!(turn(&mut share, later, 2, 900_000), (900_000, 0));
-        assert_eq!(turn(&mut share, later, 3, 0), (0, 0), "a clock that stands");
+        assert_eq!(turn(&mut share, 0, now, 1, 1_000), (50_000, 0));
+        assert_eq!(turn(&mut share, 900_000, now, 2, 1_000), (300_000, 0));
+        assert_eq!(turn(&mut share, 0, now, 2, 450_000), (450_000, 1_200_000));
+        let later = now + WRITING_NS;
+        assert_eq!(turn(&mut share, 0, later, 2, 1_000), (200_000, 0));
+        assert_eq!(turn(&mut share, 0, later, 2, 900_000), (900_000, 0));
+        assert_eq!(
+            turn(&mut share, 0, later, 3, 0),
+            (0, 0),
+            "a clock that stands"
+        );
     }
 }

@@ -197,8 +197,10 @@ impl Reads {
     /// `holder` is that of the read's connection.
     pub(crate) fn push<M: StateMachine>(
         &mut self,
-        (replica, slot): (&Replica<M>, u32),
-        (request, holder): (Request, Option<Holder>),
+        replica: &Replica<M>,
+        slot: u32,
+        request: Request,
+        holder: Option<Holder>,
         replies: &mut Replies,
         now: Time,
     ) {
@@ -353,7 +355,8 @@ impl Reads {
     pub(crate) fn serve<M: StateMachine>(
         &mut self,
         serving: &mut Serving<'_, M>,
-        (began, written): (Time, u64),
+        began: Time,
+        written: u64,
         clock: &impl Clock,
     ) -> Wants {
         let (now, answered) = (clock.now(), serving.replies.counts.answered);
@@ -363,13 +366,13 @@ impl Reads {
         if self.wake_at.take_if(|at| *at <= now).is_some() {
             self.stuck = 0;
         }
-        let mut meter = self.share.meter(clock, (began, now), written);
+        let mut meter = self.share.meter(clock, began, now, written);
         while self.stuck < self.queues.len() && meter.has_time() {
             let Some(id) = self.senders.next(self.stuck == 0) else {
                 break;
             };
             let mut queue = self.queues.remove(&id).expect("it was just found");
-            let has_worked = self.step(id, &mut queue, serving, (&mut meter, now));
+            let has_worked = self.step(id.0, id.1, &mut queue, serving, &mut meter, now);
             self.stuck = if has_worked { 0 } else { self.stuck + 1 };
             if queue.is_empty() {
                 self.stuck = self.stuck.saturating_sub(1);
@@ -393,10 +396,12 @@ impl Reads {
     /// Sends one reply of a queue, or runs one slice. Returns false if the queue has to wait.
     fn step<M: StateMachine>(
         &mut self,
-        (connection, kind): QueueId,
+        connection: ConnectionId,
+        kind: usize,
         queue: &mut Queue,
         serving: &mut Serving<'_, M>,
-        (meter, now): (&mut Meter<'_, impl Clock>, Time),
+        meter: &mut Meter<'_, impl Clock>,
+        now: Time,
     ) -> bool {
         let is_deaf = !queue.leaving.is_empty() && now.since(queue.moved_at) > limits::READ_DEAF_NS;
         if is_deaf && now < self.kinds[kind].short_until {
@@ -419,10 +424,9 @@ impl Reads {
         let is_unnamed = raft::caller::is_missing(&replica.machine, head.operation);
         if is_ended || is_unnamed || read.wait(replica) == Wait::Failed {
             self.end(queue, kind, read);
-            let status = if is_ended {
-                Status::Unavailable
-            } else {
-                Status::Busy
+            let status = match is_ended {
+                true => Status::Unavailable,
+                false => Status::Busy,
             };
             (serving.replies).refuse(connection, &head, status, leader);
             return true;
@@ -455,8 +459,7 @@ impl Reads {
                 queue.leaving.push_back((token, bytes));
                 queue.unsent_bytes += bytes;
                 queue.reply_bytes += bytes;
-                self.senders
-                    .count(queue.holder, kind, |held| held.replies += bytes);
+                (self.senders).count(queue.holder, kind, |held| held.replies += bytes);
             }
         }
         true

@@ -32,12 +32,13 @@ impl Snapshots {
             return;
         };
         if asked.is_none() {
-            let which = (kind_number(FileKind::Manifest), *number);
+            let kind = kind_number(FileKind::Manifest);
             let offset = bytes.len() as u64;
             *asked = context.ask(
                 fetch.from,
                 fetch.slot,
-                which,
+                kind,
+                *number,
                 offset,
                 limits::FETCH_PIECE_BYTES,
             );
@@ -145,7 +146,7 @@ impl Snapshots {
             fetch.stage = FetchStage::fresh();
             return;
         };
-        let gathering = Gathering::new(manifest, (bytes, digest), &replica.files);
+        let gathering = Gathering::new(manifest, bytes, digest, &replica.files);
         let all: u64 = gathering.manifest.files().map(|one| one.1.length).sum();
         let missing: u64 = gathering.missing.iter().map(|one| one.1.length).sum();
         context.metrics.maintenance.spared_bytes += all - missing;
@@ -194,8 +195,8 @@ impl Snapshots {
                 break;
             }
             let bytes = usize::try_from(bytes).expect("a piece is small");
-            let which = (kind_number(inward.name.kind), inward.name.number);
-            let Some(id) = context.ask(from, slot, which, inward.asked_upto, bytes) else {
+            let (kind, number) = (kind_number(inward.name.kind), inward.name.number);
+            let Some(id) = context.ask(from, slot, kind, number, inward.asked_upto, bytes) else {
                 break;
             };
             inward.asked.push_back(Piece {

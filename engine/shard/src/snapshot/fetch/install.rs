@@ -67,7 +67,7 @@ impl Snapshots {
             *done = end;
         }
         let (archive, machine) = (&mut *context.io.archive, &mut replica.machine);
-        let lend = |file| restoring::lend(archive, file, machine, &mut |_| {});
+        let lend = |(name, file)| restoring::lend(archive, name, file, machine, &mut |_| {});
         let lent = gathering.manifest.chapter_files().try_for_each(lend);
         if let Err(fault) = lent {
             return self.chapter_not_lent(context, fetch, fault, now());

@@ -1,5 +1,11 @@
 //! Handles finished snapshots and chapters, and replaces a group's durable state by the newer one.
 
+use std::sync::Arc;
+
+use raft::ids::{Index, Time};
+use raft::state_machine::StateMachine;
+use wal::archive::{Contents, FileKind, Name};
+
 use super::{Content, InProgress};
 use crate::context::{Context, Interfaces};
 use crate::group::chapter_list::ChapterList;
@@ -8,10 +14,6 @@ use crate::group::hard_state::Base;
 use crate::group::manifest::{FileId, Manifest, chapter_name, manifest_name, snapshot_name};
 use crate::limits;
 use crate::snapshot::Snapshots;
-use raft::ids::{Index, Time};
-use raft::state_machine::StateMachine;
-use std::sync::Arc;
-use wal::archive::{Contents, FileKind, Name};
 
 impl Snapshots {
     /// Handles a snapshot, chapter or manifest that could not be written.
@@ -47,7 +49,7 @@ impl Snapshots {
         }
         match making.what {
             Content::Chapter(number) => {
-                self.chapter_made(context, (slot, number), (making.name, file), contents, now);
+                self.chapter_made(context, slot, number, file, contents, now);
             }
             Content::Snapshot {
                 last,
@@ -93,8 +95,9 @@ impl Snapshots {
     fn chapter_made<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
-        (slot, number): (u32, u64),
-        (name, file): (Name, FileId),
+        slot: u32,
+        number: u64,
+        file: FileId,
         contents: Contents,
         now: Time,
     ) {
@@ -109,6 +112,7 @@ impl Snapshots {
             let archive = &mut *context.io.archive;
             self.maintenance.take_back(slot, replica, archive, now);
         } else {
+            let name = chapter_name(replica.group.0, number);
             replica.files.strays.remove(&name);
             replica.files.chapters.push(file);
             self.old.due.insert(slot);

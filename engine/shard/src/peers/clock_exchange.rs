@@ -1,0 +1,107 @@
+//! Compares this node's wall clock with those of the other nodes.
+//!
+//! - A node whose clock differs from the majority's writes the majority's time into entries,
+//!   reports the problem, and hands over its leaderships.
+//! - If the clocks were once ahead, only the groups that were written to then have future
+//!   timestamps. The other groups adopt that time, so that the cluster has one time. It is
+//!   reported as a trouble until the clocks have caught up with it.
+
+use net::fetch::{FetchHead, PartHead, PartStatus};
+use net::frame::Kind;
+use net::transport::{ConnectionId, Outgoing, Transport};
+use raft::ids::{NodeId, Time};
+use raft::state_machine::StateMachine;
+
+use crate::group::Groups;
+use crate::group::replica::Replica;
+use crate::metrics::notice::Notice;
+use crate::mutants::{Mutant, is_planted};
+use crate::peers::cluster::Cluster;
+use crate::peers::question::CLOCK;
+use crate::setup::Setup;
+
+/// The nanoseconds by which a group's time may be ahead of the wall clock before the other groups
+/// adopt it. The ledger's requests compensate for a smaller difference themselves.
+pub(crate) const APART_NS: u64 = 1_000_000_000;
+
+impl Cluster {
+    /// Compares this node's wall clock with the others', and periodically requests new readings
+    /// from them. Returns a notice if the clock has become wrong or right. Call it at every heartbeat.
+    pub(crate) fn compare_clocks<M: StateMachine>(
+        &mut self,
+        setup: &Setup,
+        groups: &mut Groups<M>,
+        transport: &mut dyn Transport,
+        now: Time,
+        wall: u64,
+    ) -> Option<Notice> {
+        if is_planted(Mutant::OwnClockBelieved) {
+            return None;
+        }
+        let replicas = &mut groups.replicas;
+        let written = |one: &Replica<M>| one.time.written(one.machine.time());
+        let newest = || replicas.iter().map(written).max().unwrap_or(0);
+        let notice = self.time.look(now, wall, newest).then(|| {
+            let away = self.time.away();
+            away.map_or(Notice::ClockRight, |(_, by)| Notice::ClockWrong(by))
+        });
+        if self.time.is_due(now) {
+            let newest = self.time.heard_of(newest());
+            if newest > wall.saturating_add(APART_NS) {
+                for replica in replicas {
+                    replica.time.adopt(newest, now);
+                }
+            }
+            self.time.measure_lead(newest, now, wall);
+            for at in 0..setup.nodes.len() {
+                let node = setup.nodes[at];
+                if self.time.may_ask(node, now) {
+                    self.ask_clock(transport, node, now);
+                }
+            }
+        }
+        notice
+    }
+
+    /// Requests the reading of a peer's wall clock.
+    pub(crate) fn ask_clock(&mut self, transport: &mut dyn Transport, node: NodeId, now: Time) {
+        let peer = self.peers.get_mut(node);
+        let Some(connection) = peer.and_then(|peer| peer.connection) else {
+            return;
+        };
+        let head = FetchHead {
+            id: self.peer_fetch.next_id(),
+            // The request names no valid group, so an older version replies that it has no such
+            // file.
+            group: u64::MAX,
+            number: 0,
+            offset: 0,
+            bytes: 0,
+            kind: CLOCK,
+        };
+        let question = Outgoing::bare(Kind::FETCH, &head.encode());
+        if transport.send(connection, question).is_ok() {
+            self.time.asked(node, head.id, now);
+        }
+    }
+
+    /// Replies to a peer with the reading of this node's own wall clock, and with the latest
+    /// timestamp of any group.
+    pub(crate) fn tell_clock(
+        &self,
+        transport: &mut dyn Transport,
+        connection: ConnectionId,
+        head: &FetchHead,
+        wall: u64,
+    ) {
+        let answer = PartHead {
+            id: head.id,
+            group: head.group,
+            number: self.time.heard_of(0),
+            total: wall,
+            status: PartStatus::Ok,
+        };
+        // If the reply cannot be sent, the peer repeats its request.
+        let _ = transport.send(connection, Outgoing::bare(Kind::PART, &answer.encode()));
+    }
+}

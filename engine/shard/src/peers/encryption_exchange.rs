@@ -1,0 +1,132 @@
+//! Exchanges announcements of encryption with the peers, and acts on the differences.
+//!
+//! - A node without data and without keys stops when it meets an encrypted peer, before it stores
+//!   anything of that peer.
+//! - A node that has unencrypted data already keeps running, because that is how a cluster turns
+//!   encryption on one node at a time. It reports a trouble, and uploads nothing.
+//! - Different keys are only reported, because they also occur while a new key is handed out.
+
+use bytes::Bytes;
+use net::fetch::FetchHead;
+use net::transport::{Outgoing, Transport};
+use raft::ids::{Index, NodeId, Time};
+use raft::levels::COMPARISONS_LEVEL;
+use raft::state_machine::StateMachine;
+
+use crate::group::Groups;
+use crate::metrics::Metrics;
+use crate::metrics::incident::Incident;
+use crate::peers::cluster::Cluster;
+use crate::peers::encryption::{Announcement, DISK, OBJECTS, SAMPLE_BYTES_MAX, Samples};
+use crate::peers::inquiry;
+use crate::peers::question::ENCRYPTION;
+use crate::setup::Setup;
+
+/// The interval of the announcements and of the comparisons of keys, in nanoseconds.
+const EVERY_NS: u64 = 1_000_000_000;
+
+impl Cluster {
+    /// Tells a peer what this node encrypts, if it encrypts anything.
+    pub(crate) fn announce_encryption(&mut self, transport: &mut dyn Transport, node: NodeId) {
+        let flags = self.encryption.flags();
+        let Some(peer) = self.peers.get(node).filter(|_| flags != 0) else {
+            return;
+        };
+        let Some(connection) = peer.connection else {
+            return;
+        };
+        let mut frame = inquiry::ask(ENCRYPTION, self.peer_fetch.next_id(), flags);
+        let sample = &self.encryption.sample;
+        // Older versions expect no bulk in a request.
+        if peer.level >= COMPARISONS_LEVEL && !sample.is_empty() {
+            frame = Outgoing {
+                bulk_crc: crc32fast::hash(sample),
+                bulk: vec![Bytes::copy_from_slice(sample)],
+                ..frame
+            };
+        }
+        // A new connection has room for the frame, and later ones are repeated anyway.
+        let _ = transport.send(connection, frame);
+    }
+
+    /// Records a peer's announcement. Returns false if the connection must be closed, so that
+    /// nothing else is accepted from it.
+    pub(crate) fn heard_encryption(
+        &mut self,
+        setup: &Setup,
+        groups: &Groups<impl StateMachine>,
+        metrics: &mut Metrics,
+        node: NodeId,
+        head: &FetchHead,
+        sample: &[u8],
+    ) -> bool {
+        let (Some(peer), known) = (self.peers.get_mut(node), &mut self.encryption) else {
+            return false;
+        };
+        if sample.len() > SAMPLE_BYTES_MAX {
+            return false;
+        }
+        let was_known = known.stricter_peer(DISK | OBJECTS).is_some();
+        let announcement = Announcement {
+            flags: head.number,
+            sample: sample.to_vec(),
+            incarnation: peer.incarnation,
+        };
+        known.peers.insert(node, announcement);
+        let Some(stricter) = known.stricter_peer(DISK | OBJECTS) else {
+            return true;
+        };
+        let replicas = &groups.replicas;
+        let is_empty = || replicas.iter().all(|one| one.raft.last_index() == Index(0));
+        // A core without groups is always empty, so it leaves the decision to the other cores.
+        if !known.own.is_optional && !replicas.is_empty() && is_empty() {
+            known.refused_by = Some(stricter);
+            // This also drops the frames of the connection that have arrived already.
+            peer.closed();
+            return false;
+        }
+        if !was_known && setup.core == 0 {
+            metrics.report(Incident::NotEncrypted { peer: stricter });
+        }
+        true
+    }
+
+    /// Forgets outdated announcements, compares keys, and repeats this node's announcement. Call it
+    /// at every heartbeat.
+    pub(crate) fn tend_encryption(
+        &mut self,
+        metrics: &mut Metrics,
+        transport: &mut dyn Transport,
+        now: Time,
+    ) {
+        let (peers, known) = (&self.peers, &mut self.encryption);
+        // A restarted peer that still encrypts announces that before its first envelope.
+        known.peers.retain(|node, announced| {
+            peers.get(*node).is_some_and(|peer| {
+                peer.incarnation == announced.incarnation || peer.heard <= Some(peer.alive_since)
+            })
+        });
+        known
+            .differing
+            .retain(|node| known.peers.contains_key(node));
+        let is_due = now >= known.next_at && !known.peers.is_empty();
+        let Some(compare) = known.own.compare.as_mut().filter(|_| is_due) else {
+            return;
+        };
+        known.next_at = now.plus(EVERY_NS);
+        let sampled = known.peers.iter().filter(|(_, one)| !one.sample.is_empty());
+        let samples: Samples = sampled
+            .map(|(node, one)| (*node, one.sample.clone()))
+            .collect();
+        if let Some((sample, mut differing)) = compare(samples) {
+            differing.retain(|node| known.peers.contains_key(node));
+            for &peer in differing.difference(&known.differing) {
+                metrics.report(Incident::KeysDiffer { peer });
+            }
+            (known.sample, known.differing) = (sample, differing);
+        }
+        for node in Vec::from_iter(known.peers.keys().copied()) {
+            self.announce_encryption(transport, node);
+        }
+    }
+}

@@ -1,0 +1,25 @@
+//! Decides what a request may do, according to the certificate with which its sender has connected.
+
+mod allowances;
+pub(super) mod callers;
+mod confinement;
+
+use net::demand::Demand;
+use net::request::RequestHead;
+use raft::ids::GroupId;
+use raft::state_machine::StateMachine;
+
+use crate::group::Groups;
+use crate::shard::access::allowances::Allowances;
+
+/// One shard's state for restricting the holders of certificates.
+#[derive(Default)]
+pub(crate) struct Access {
+    allowances: Allowances,
+}
+
+/// Returns the slot of the group that a request addresses, with or without a demand.
+fn slot_of_request(groups: &Groups<impl StateMachine>, head: &RequestHead) -> Option<usize> {
+    let group = Demand::decode(head.group).map_or(head.group, |(_, group)| group);
+    Some(*groups.slots.get(&GroupId(group))? as usize)
+}

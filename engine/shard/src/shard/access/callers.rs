@@ -1,0 +1,54 @@
+//! Writes the name of its caller into a request, if the group's state machine asks for that.
+//!
+//! - The holder of a certificate is named by it, and cannot claim another name.
+//! - A node may send a request for somebody else, whose name then follows the request's head. Without
+//!   TLS nobody is authenticated, so every connection may do that.
+//! - Every other request comes from [`Caller::LOCAL`].
+
+use net::request::{RequestHead, Status};
+use net::transport::{ConnectionId, Frame, Transport};
+use raft::caller::{Caller, NAMED};
+use raft::state_machine::StateMachine;
+
+use crate::limits::PAYLOAD_BYTES_MAX;
+use crate::shard::shared::Shared;
+use crate::shard::sites::residency;
+
+/// Rewrites a request so that it names its caller, if it must. Only a group with rules asks for that,
+/// so this is also where a node at a forbidden place turns the request away.
+#[inline]
+pub(crate) fn name_caller(
+    shared: &Shared<impl StateMachine>,
+    transport: &impl Transport,
+    connection: ConnectionId,
+    head: &mut RequestHead,
+    frame: &mut Frame,
+) -> Result<(), Status> {
+    let needs_name = |slot: &usize| {
+        shared.groups.replicas[*slot]
+            .machine
+            .needs_caller(head.operation)
+    };
+    let Some(slot) = super::slot_of_request(&shared.groups, head).filter(needs_name) else {
+        return Ok(());
+    };
+    if residency::is_handing_over(shared, slot) {
+        return Err(Status::Busy);
+    }
+    let (_, claimed) = RequestHead::split_name(&frame.head);
+    let caller = match transport.holder(connection) {
+        Some(holder) if !holder.is_node() => Caller::new(&holder.to_string()),
+        _ if claimed.is_empty() => Some(Caller::LOCAL),
+        _ => Caller::of_bytes(claimed),
+    };
+    let named = caller
+        .ok_or(Status::Malformed)?
+        .name(head.operation, &frame.bulk);
+    if named.len() > PAYLOAD_BYTES_MAX {
+        return Err(Status::TooLarge);
+    }
+    let mut crc = crc32fast::Hasher::new_with_initial(frame.bulk_crc);
+    crc.update(&named[frame.bulk.len()..]);
+    (head.operation, frame.bulk_crc, frame.bulk) = (NAMED, crc.finalize(), named.into());
+    Ok(())
+}

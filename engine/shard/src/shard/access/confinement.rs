@@ -1,0 +1,177 @@
+//! Keeps the requests of clients and auditors with certificates from affecting anybody else.
+//!
+//! The transport has already checked that the holder's role may send the operation. This module
+//! deals with what the permitted operations could do beyond their purpose.
+//!
+//! - The state machine replaces what a request claims about its sender, such as the origin of its
+//!   session or a timestamp that it has seen ([`StateMachine::confine`]).
+//! - A request gets "busy" while it needs a time that its sender may not reach yet.
+//! - An auditor's write is refused unless the state machine has made it harmless in that way.
+//! - An auditor gets a session that no group stores, because reads can safely be repeated.
+//! - A client's registrations and an auditor's writes are rate limited. Further ones get "busy".
+//!
+//! Nodes, operators and connections without TLS are trusted.
+
+use bytes::Bytes;
+use net::frame::Kind;
+use net::request::{RequestHead, Status};
+use net::tls::name::Holder;
+use net::transport::{Event, Frame, Transport};
+use raft::ids::Time;
+use raft::sender::Sender;
+use raft::state_machine::{Admission, Refusal, StateMachine};
+use zerocopy::IntoBytes;
+
+use crate::clock::Clock;
+use crate::group::replica::Stamps;
+use crate::limits::PAYLOAD_BYTES_MAX;
+use crate::operations::{REGISTER, RESERVED, SESSION_OF};
+use crate::peers::clock_exchange::APART_NS;
+use crate::sessions::{Outcome, Verdict, origins};
+use crate::shard::access::Access;
+use crate::shard::access::allowances::Rate;
+use crate::shard::shared::Shared;
+use crate::turn::receive;
+use crate::turn::reply::Position;
+
+/// The rate at which a client may register sessions. Session numbers have 32 bits and are never
+/// used twice, so they last for over a year at this rate.
+const REGISTRATIONS: Rate = Rate {
+    burst: 1_000,
+    per_second: 100,
+};
+/// The entries that an auditor may cause per second on one core. On a core with many groups it is
+/// `ENTRIES_PER_GROUP` for each group instead, which is enough for one query over all of them.
+const ENTRIES_PER_SECOND: u64 = 200;
+const ENTRIES_PER_GROUP: u64 = 4;
+/// The number of every auditor's session.
+const AUDITORS_SESSION: u32 = u32::MAX;
+
+/// The head of a request, with its sender and the slot of its group.
+struct Incoming {
+    holder: Holder,
+    slot: usize,
+    head: RequestHead,
+}
+
+/// The reply to a request that goes no further: its body, or the status of its refusal.
+type Reply = Result<Vec<u8>, Status>;
+
+/// Returns the reply to an auditor's request about its session, or `None` for any other operation.
+fn about_auditors_session(operation: u8, wall: u64) -> Option<Vec<u8>> {
+    let verdict = Verdict {
+        index: 0.into(),
+        time: wall.max(1).into(),
+        session: AUDITORS_SESSION.into(),
+        outcome: (Outcome::Done as u32).into(),
+    };
+    match operation {
+        REGISTER => Some(verdict.as_bytes().to_vec()),
+        SESSION_OF => Some([AUDITORS_SESSION, 0, 0].map(u32::to_le_bytes).concat()),
+        _ => None,
+    }
+}
+
+impl Access {
+    /// Returns the event, with a request in the form in which its sender may make it. Returns `None`
+    /// if the request has been answered or refused instead.
+    #[inline]
+    pub(crate) fn confine(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        transport: &impl Transport,
+        mut event: Event,
+        now: Time,
+        clock: &impl Clock,
+    ) -> Option<Event> {
+        if let Event::Received(connection, frame) = &mut event
+            && frame.kind == Kind::REQUEST
+            && let Some(holder) = transport.holder(*connection)
+            && !matches!(holder, Holder::Node(_) | Holder::Operator(_))
+            && let Some(head) = receive::parse(frame)
+            && let Some(slot) = super::slot_of_request(&shared.groups, &head)
+            && let request = (Incoming { holder, slot, head })
+            && let Some(reply) = self.confine_request(shared, request, frame, now, clock.wall())
+        {
+            let (replica, replies) = (&shared.groups.replicas[slot], &mut shared.turn.replies);
+            let position = Position {
+                index: replica.applied,
+                term: replica.raft.term(),
+                leader: replica.raft.leader(),
+            };
+            let stamps = Stamps::without_entry(now, now);
+            shared.metrics.counts.requests += 1;
+            *replies.open.entry(*connection).or_insert(0) += 1;
+            match reply {
+                Ok(body) => replies.answer(*connection, &head, position, body, stamps),
+                Err(status) => replies.refuse(*connection, &head, status, position.leader),
+            }
+            return None;
+        }
+        Some(event)
+    }
+
+    /// Rewrites a request's frame as far as necessary. Returns a reply if it goes no further.
+    fn confine_request(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        request: Incoming,
+        frame: &mut Frame,
+        now: Time,
+        wall: u64,
+    ) -> Option<Reply> {
+        let (holder, slot, mut head) = (request.holder, request.slot, request.head);
+        let only_reads = !matches!(holder, Holder::Client(_));
+        if only_reads && let Some(body) = about_auditors_session(head.operation, wall) {
+            return Some(Ok(body));
+        }
+        let entries =
+            ENTRIES_PER_SECOND.max(ENTRIES_PER_GROUP * shared.groups.replicas.len() as u64);
+        let replica = &mut shared.groups.replicas[slot];
+        let fastest = wall.saturating_add(shared.cluster.time.fastest_peer(now, wall));
+        let own = replica.entry_time(now, wall);
+        // While the groups are far ahead of the clocks, each learns of the others' time only once a
+        // second. Without this allowance, every chain would wait for the group that is behind.
+        let is_ahead = own > wall.saturating_add(APART_NS);
+        let fastest = if is_ahead {
+            own.saturating_add(APART_NS)
+        } else {
+            fastest
+        };
+        let latest_time = if only_reads { own } else { own.max(fastest) };
+        let sender = Sender::new(origins::hash(&holder), only_reads, latest_time);
+        if replica
+            .machine
+            .is_early(sender, head.operation, &frame.bulk)
+        {
+            return Some(Err(Status::Busy));
+        }
+        let replaced = replica.machine.confine(sender, head.operation, &frame.bulk);
+        let is_harmless = replaced.is_some();
+        if let Some((operation, payload)) = replaced {
+            if payload.len() > PAYLOAD_BYTES_MAX {
+                return Some(Err(Status::TooLarge));
+            }
+            head.operation = operation;
+            frame.head = Bytes::copy_from_slice(&head.encode());
+            (frame.bulk_crc, frame.bulk) = (crc32fast::hash(&payload), payload.into());
+        }
+        // Only writes are refused as "busy" or "full".
+        let is_auditors_write = only_reads
+            && !RESERVED.contains(&head.operation)
+            && matches!(
+                replica.machine.admit(head.operation, &frame.bulk),
+                Ok(Admission::Write) | Err(Refusal::Busy | Refusal::Full)
+            );
+        let rate = match head.operation {
+            REGISTER => REGISTRATIONS,
+            _ if !is_auditors_write => return None,
+            _ if !is_harmless => return Some(Err(Status::UnknownOperation)),
+            _ => Rate {
+                burst: entries,
+                per_second: entries,
+            },
+        };
+        (!self.allowances.take(holder, rate, now)).then_some(Err(Status::Busy))
+    }
+}

@@ -1,0 +1,68 @@
+//! Runs the recalls of old history in a turn, and wakes the recalls and the reads
+//! that wait for pages.
+
+use net::transport::Transport;
+use raft::ids::Time;
+use raft::state_machine::StateMachine;
+use wal::device::Device;
+
+use crate::clock::Clock;
+use crate::context::{Context, Interfaces, Wants};
+use crate::io::Io;
+use crate::shard::background::Background;
+use crate::shard::reads::queues::Reads;
+use crate::shard::shared::Shared;
+use crate::turn::recall;
+
+impl Background {
+    /// Runs the recall stage of the groups that have proposed all their other writes.
+    #[inline]
+    pub(crate) fn recall(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        io: &Io<impl Device, impl Transport>,
+        has_room: bool,
+        clock: &impl Clock,
+    ) -> Wants {
+        let (setup, turn) = (&shared.setup, &mut shared.turn);
+        let mut wants = Wants::Wait(None);
+        if turn.recalling.is_empty() || !has_room || self.history.is_cut_off(io, setup) {
+            return wants;
+        }
+        for slot in std::mem::take(&mut turn.recalling) {
+            let replica = &mut shared.groups.replicas[slot as usize];
+            if !replica.waiting.is_empty() {
+                turn.recalling.insert(slot);
+                continue;
+            }
+            let (now, time) = (clock.now(), replica.entry_time(clock.now(), clock.wall()));
+            let needs = recall::advance(replica, slot, turn, now, time);
+            if needs.pages {
+                self.snapshots.old.due.insert(slot);
+            }
+            if needs.turn && !replica.recalls.is_empty() {
+                turn.recalling.insert(slot);
+                wants = Wants::Again;
+            }
+        }
+        wants
+    }
+
+    /// Carries out the state machines' orders, and lets whatever has waited for them continue.
+    pub(super) fn tend_old_history(
+        &mut self,
+        context: &mut Context<'_, impl Interfaces>,
+        reads: &mut Reads,
+        now: Time,
+    ) -> Wants {
+        let recalling = context.turn.recalling.len();
+        if !(self.snapshots.old).advance(context, &mut self.history.offloading, now) {
+            return Wants::Wait(None);
+        }
+        let has_reads = reads.unblock(&context.groups.replicas);
+        match has_reads || context.turn.recalling.len() > recalling {
+            true => Wants::Again,
+            false => Wants::Wait(None),
+        }
+    }
+}

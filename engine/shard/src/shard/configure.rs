@@ -1,0 +1,162 @@
+//! The methods with which the driver configures a shard, before its first turn or between two turns.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use net::transport::Transport;
+use raft::ids::{NodeId, Time};
+use raft::state_machine::StateMachine;
+use wal::Device;
+use wal::archive::ArchiveError;
+
+use crate::bucket::Bucket;
+use crate::group::entry::LEVEL;
+use crate::group::sealed_segments::History;
+use crate::history::offload::StoreClient;
+use crate::metrics::StatusExtension;
+use crate::peers::encryption::Encryption;
+use crate::peers::placement::SITE_BYTES_MAX;
+use crate::setup::RetentionOptions;
+use crate::shard::Shard;
+use crate::shard::disk_loss::comparison::SetAside;
+
+impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
+    /// Sets the callback whose result appears as the field `beside` in this core's status.
+    pub fn set_status_extension(&mut self, status_extension: StatusExtension) {
+        self.shared.metrics.status_extension = Some(status_extension);
+    }
+
+    /// Sets the callback that answers a request for the status with the argument
+    /// [`ANNEX`](crate::metrics::ANNEX).
+    pub fn set_status_annex(&mut self, annex: crate::metrics::StatusAnnex) {
+        self.shared.metrics.status_annex = Some(annex);
+    }
+
+    /// Sets the address of core 0 of each node, in the order of the layout, for clients that know
+    /// only one node.
+    pub fn set_addresses(&mut self, addresses: Vec<SocketAddr>) {
+        for (node, address) in self.shared.setup.nodes.iter().zip(&addresses) {
+            (self.shared.cluster.directory).set(*node, &address.to_string(), false);
+        }
+        self.shared.cluster.addresses = addresses;
+    }
+
+    /// Makes the shard keep truncated entries in sealed segments, and opens the existing segments.
+    /// Call it before the first turn.
+    ///
+    /// This method ignores segments that cannot be opened. Prefer [`Shard::open_history`].
+    pub fn keep_history(&mut self, history: History) {
+        let _ = self.open_history(history);
+    }
+
+    /// Does the same as [`Shard::keep_history`], but fails if the process lacks a resource to open
+    /// the segments.
+    ///
+    /// # Errors
+    /// If the segments cannot be listed, or one cannot be opened for lack of a resource such as
+    /// file descriptors. The shard must not run then, because it would overwrite segments that it
+    /// does not know.
+    pub fn open_history(&mut self, history: History) -> Result<(), ArchiveError> {
+        let (archive, faults) = (&mut *self.io.archive, &mut self.shared.metrics.faults);
+        self.background
+            .history
+            .keep(history, archive, &mut self.shared.groups, faults)?;
+        let shortage = faults.iter().find_map(|fault| fault.why.shortage());
+        shortage.map_or(Ok(()), |lack| Err(ArchiveError::Io(lack.errno())))
+    }
+
+    /// Sets the client of the object store to which this node uploads the sealed segments of the
+    /// groups that it leads.
+    pub fn set_store_client(&mut self, store_client: Box<dyn StoreClient>) {
+        self.background.history.set_store_client(store_client);
+    }
+}
+
+impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
+    /// Changes the retention options and the transfer rates of a running shard. Snapshots cannot be
+    /// turned on or off this way, because chapters and the history depend on them.
+    pub fn set_retention(&mut self, mut retention: RetentionOptions, now: Time) {
+        let before = self.shared.setup.retention.snapshot_bytes;
+        if before == 0 || retention.snapshot_bytes == 0 {
+            retention.snapshot_bytes = before;
+        }
+        self.shared.turn.write_queue.snapshot_bytes = retention.snapshot_bytes;
+        self.shared.cluster.peer_fetch.bucket = Bucket::new(retention.fetch_bytes_per_second, now);
+        self.background.snapshots.serves.bucket =
+            Bucket::new(retention.serve_bytes_per_second, now);
+        self.shared.setup.retention = retention;
+        self.shared.turn.look_at_log = true;
+    }
+
+    /// Limits the bytes of old history that this node keeps on its disk once the object store has
+    /// them. Each group of the cluster gets an equal share.
+    pub fn limit_old_history(&mut self, bytes: Option<u64>) {
+        self.background.snapshots.old.disk_bytes_max = bytes;
+    }
+
+    /// Informs a core that it does not listen at `address`, which is its address in the layout.
+    /// Call it before the first turn.
+    ///
+    /// If the data folder is a copy and `is_fixed` is true, the core dials no peer until it has
+    /// verified that the address leads back to itself. An address that was resolved from a host
+    /// name may be out of date, so it does not count as fixed.
+    pub fn listens_apart_from(&mut self, address: SocketAddr, is_fixed: bool) {
+        let (admission, positions) = (&mut self.disk_loss.admission, &self.disk_loss.positions);
+        let (shared, transport) = (&mut self.shared, &mut self.io.transport);
+        admission.check_own_address(shared, positions, transport, address, is_fixed);
+    }
+
+    /// Sets the callback that saves a copy of everything that an accepted loss discards. Without a
+    /// callback, no copy is saved.
+    pub fn set_aside_with(&mut self, set_aside: SetAside) {
+        self.disk_loss.comparisons.set_aside = Some(set_aside);
+    }
+
+    /// Sets the layout with which the cluster was founded, which is passed on to joining nodes.
+    pub fn set_founding(&mut self, layout: String) {
+        self.members.founding = layout;
+    }
+
+    /// Sets the host and port of a node's core 0, overriding the layout and the groups'
+    /// configurations.
+    pub fn pin_address(&mut self, node: NodeId, place: &str) {
+        self.shared.cluster.directory.set(node, place, true);
+        self.shared.cluster.list_addresses(&self.shared.setup);
+    }
+
+    /// Records that a node's host name was resolved, and that its core 0 is at `address`.
+    pub fn name_found(&mut self, node: NodeId, address: SocketAddr) {
+        let directory = &mut self.shared.cluster.directory;
+        if directory.found(node, address)
+            && let Some(address) = directory.address(node, self.shared.setup.core)
+        {
+            self.io.transport.moved(node.0, address);
+            self.shared.cluster.list_addresses(&self.shared.setup);
+        }
+    }
+
+    /// Sets the highest format level that groups may reach without an upgrade command. Call it
+    /// before the first turn.
+    pub fn hold_level(&mut self, level: u8) {
+        self.members.level_unasked = level.min(LEVEL);
+    }
+
+    /// Sets this node's site and the address of its object store. Call it before the first turn.
+    pub fn set_placement(&mut self, site: &str, store: Option<&str>) {
+        let own = &mut self.shared.cluster.placements.own;
+        own.site = site[..site.floor_char_boundary(SITE_BYTES_MAX)].to_owned();
+        own.store = store.map(str::to_owned);
+    }
+
+    /// Sets the variable through which the cores of a node share the latest timestamp of any group.
+    /// Pass the same `newest` to all of them.
+    pub fn share_time(&mut self, newest: Arc<AtomicU64>) {
+        self.shared.cluster.time.newest = newest;
+    }
+
+    /// Sets the way in which this node encrypts. Call it before the first turn.
+    pub fn set_encryption(&mut self, encryption: Encryption) {
+        self.shared.cluster.encryption.own = encryption;
+    }
+}

@@ -1,0 +1,44 @@
+//! Protects the groups from a node whose disk was lost, rolled back or copied.
+
+pub(super) mod admission;
+pub(super) mod comparison;
+pub(crate) mod peer_positions;
+
+use raft::ids::Time;
+use raft::state_machine::StateMachine;
+
+use crate::io::DynIo;
+use crate::shard::disk_loss::admission::Admission;
+use crate::shard::disk_loss::comparison::Comparisons;
+use crate::shard::disk_loss::peer_positions::PeerPositions;
+use crate::shard::shared::Shared;
+
+/// One shard's state for detecting a loss of data, and for continuing after it.
+pub(crate) struct DiskLoss {
+    pub(crate) positions: PeerPositions,
+    pub(crate) comparisons: Comparisons,
+    pub(super) admission: Admission,
+}
+
+impl DiskLoss {
+    pub(crate) fn new(positions: PeerPositions) -> Self {
+        Self {
+            positions,
+            comparisons: Comparisons::default(),
+            admission: Admission::default(),
+        }
+    }
+
+    /// Begins the checks of this node's disk, once all replicas have started.
+    pub(crate) fn begin(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        io: &mut DynIo<'_>,
+        now: Time,
+    ) {
+        self.admission.begin(shared, &self.positions, io.transport);
+        self.positions
+            .confirm_replicas(shared, &mut self.comparisons, now);
+        self.positions.mark_later_peers(&shared.setup, io.wal);
+    }
+}

@@ -1,0 +1,469 @@
+//! Detects that a node's disk was replaced or rolled back, by having its peers remember how far its
+//! log reached.
+//!
+//! A node that has forgotten votes or acknowledgements would break Raft's safety. So after a start
+//! it checks whether its log is complete:
+//!
+//! ```text
+//! the marks beside the log prove it      -> complete
+//! otherwise, the peers are asked:
+//!     no peer remembers a longer log     -> complete
+//!     some peer remembers a longer log   -> incomplete
+//! ```
+//!
+//! - Until the result is known, the replicas on this core store entries, but neither vote nor count
+//!   in quorums. If the log is incomplete, every replica of the core recovers as one that may have
+//!   forgotten its votes.
+//! - An election quorum must reply. Without that many nodes, no leader could be elected anyway.
+//! - A peer whose own disk is newer than the cluster cannot distinguish a first log from the
+//!   replacement of a lost one, so it abstains. If too few peers remain, the log counts as
+//!   incomplete.
+//! - A copied log and its marks may be outdated even if they match each other. If the peers with
+//!   original logs form the quorums, the copy recovers from them. Otherwise all members must reply
+//!   and compare their logs.
+//! - Nodes send each other their log positions a few times a second, and record them in the marks
+//!   beside the log.
+
+mod found_log;
+mod settling;
+
+use net::fetch::{FetchHead, PartHead, PartStatus};
+use net::frame::Kind;
+use net::transport::Outgoing;
+use raft::config::Damage;
+use raft::ids::{NodeId, Time};
+use raft::membership::Membership;
+use raft::state_machine::StateMachine;
+use wal::marks::{PeerMark, Trust};
+
+pub(crate) use self::found_log::FoundLog;
+use crate::group::Groups;
+use crate::group::replica::Replica;
+use crate::io::{DynIo, DynWal};
+use crate::mutants::{Mutant, is_planted};
+use crate::peers::question::POSITION;
+use crate::setup::Setup;
+use crate::shard::disk_loss::comparison::{Comparisons, can_compare};
+use crate::shard::shared::Shared;
+use crate::snapshot::old_history::{self, OldHistories};
+use crate::turn::{Turn, decide};
+
+/// The interval at which a node sends its log position to its peers, in nanoseconds.
+const TOLD_EVERY_NS: u64 = 250_000_000;
+
+/// The flag, sent in the `group` field, that says that the sender's log is a copy which may be
+/// outdated.
+const IS_COPY: u64 = 1;
+/// The flag in a position report that says that the sender knows its log to be complete.
+const IS_SURE: u64 = 2;
+/// The flag in a position report that says that the sender still fetches old history from its peers.
+const LACKS_HISTORY: u64 = 8;
+/// The flag in a reply that says that the sender's disk is newer than the cluster.
+const IS_YOUNG: u64 = 2;
+
+/// The state of the exchange of log positions with one node. The nodes are kept in the order of the
+/// layout, followed by those that joined later.
+#[derive(Clone, Copy, Debug)]
+struct PeerPosition {
+    node: NodeId,
+    /// The log position that the node last reported. This node's own record has a position only if
+    /// its disk is newer than the cluster.
+    said: Option<PeerMark>,
+    /// True once the peer has replied with the position that it remembers of this node's log.
+    has_answered: bool,
+    /// True if the peer's reply said that its own log is not a possibly outdated copy.
+    is_original: bool,
+    /// True if the peer's reply proves nothing, because the peer's disk is newer than the cluster.
+    abstains: bool,
+    /// True if the peer's last report said that it does not know yet whether its own log is
+    /// complete.
+    doubts: bool,
+    /// True if the peer's last report said that it lacks old history.
+    lacks_history: bool,
+    /// True if the last report that this node sent to the peer said that this node lacks old history.
+    told_lacking: bool,
+    /// The id that all requests to this peer share, or 0 before the first one. They share it
+    /// because a reply may take longer than the interval between requests.
+    asked: u64,
+    /// The position of this node's log that was last sent to the peer.
+    told: u64,
+}
+
+impl PeerPosition {
+    const fn of(node: NodeId) -> Self {
+        Self {
+            node,
+            said: None,
+            has_answered: false,
+            is_original: false,
+            abstains: false,
+            doubts: false,
+            lacks_history: false,
+            told_lacking: false,
+            asked: 0,
+            told: 0,
+        }
+    }
+}
+
+/// One shard's record of its peers' log positions, and of whether its own log is known to be
+/// complete.
+pub(crate) struct PeerPositions {
+    trust: Trust,
+    found: FoundLog,
+    peers: Vec<PeerPosition>,
+    /// True once the replicas of all groups that this node has joined are known to be complete, and
+    /// the marks were updated to record that.
+    is_adopted: bool,
+    /// True from one reporting interval after `is_adopted` on, when the updated marks are durable.
+    is_sure: bool,
+    next_at: Time,
+}
+
+impl PeerPositions {
+    /// Creates the record for the nodes of the cluster. `said` has the positions that they reported
+    /// before the restart.
+    pub(crate) fn new(
+        trust: Trust,
+        found: FoundLog,
+        nodes: &[NodeId],
+        said: impl Iterator<Item = PeerMark>,
+    ) -> Self {
+        let mut peers: Vec<PeerPosition> = nodes.iter().copied().map(PeerPosition::of).collect();
+        for mark in said {
+            let Ok(node) = u32::try_from(mark.node).map(NodeId) else {
+                continue;
+            };
+            match peers.iter_mut().find(|one| one.node == node) {
+                Some(peer) => peer.said = peer.said.or(Some(mark)),
+                None => peers.push(PeerPosition {
+                    said: Some(mark),
+                    ..PeerPosition::of(node)
+                }),
+            }
+        }
+        Self {
+            trust,
+            found,
+            peers,
+            is_adopted: false,
+            is_sure: false,
+            next_at: Time(0),
+        }
+    }
+
+    /// Adds a record for a node that has none. It reuses the record of a node for which `is_gone`
+    /// returns true, if there is one.
+    pub(crate) fn add(&mut self, node: NodeId, is_gone: impl Fn(NodeId) -> bool) {
+        if self.at(node).is_some() {
+            return;
+        }
+        match self.peers.iter_mut().find(|one| is_gone(one.node)) {
+            Some(gone) => *gone = PeerPosition::of(node),
+            None => self.peers.push(PeerPosition::of(node)),
+        }
+    }
+
+    /// Returns whether the marks beside the log fail to prove that the log contains everything that
+    /// this node acknowledged.
+    pub(crate) fn doubts(&self) -> bool {
+        self.trust != Trust::Proven && !is_planted(Mutant::NobodyAsked)
+    }
+
+    pub(crate) const fn is_sure(&self) -> bool {
+        self.is_sure
+    }
+
+    pub(super) const fn trust(&self) -> Trust {
+        self.trust
+    }
+
+    /// Returns whether the peer has not yet recorded that its log is complete. A power failure
+    /// could then make it count as having lost its disk.
+    pub(crate) fn is_unsettled(&self, node: NodeId) -> bool {
+        self.peers.iter().any(|one| one.node == node && one.doubts)
+    }
+
+    /// Returns whether the peer still needs old history that only other nodes have.
+    pub(crate) fn lacks_history(&self, node: NodeId) -> bool {
+        (self.peers.iter()).any(|one| one.node == node && one.lacks_history)
+    }
+
+    fn at(&mut self, node: NodeId) -> Option<(usize, &mut PeerPosition)> {
+        let mut all = self.peers.iter_mut().enumerate();
+        all.find(|(_, one)| one.node == node)
+    }
+
+    fn agrees(&self, node: NodeId) -> bool {
+        let mut all = self.peers.iter();
+        all.any(|one| one.node == node && one.has_answered && !one.abstains)
+    }
+
+    /// Returns whether the peers with original logs can repair a copied replica without its help.
+    fn originals_suffice(&self, membership: &Membership, own: NodeId) -> bool {
+        let is_original = |node| (self.peers.iter()).any(|one| one.node == node && one.is_original);
+        if !membership.is_voter(own) || is_planted(Mutant::MovedFolderLosesVotes) {
+            return self.peers.iter().any(|one| one.is_original);
+        }
+        membership.is_election_quorum(is_original) && membership.is_commit_quorum(is_original)
+    }
+
+    /// Returns whether a replica should stop waiting for replies and recover from this leader,
+    /// because the leader has replied and some peer abstains.
+    fn gives_up(&self, leader: NodeId) -> bool {
+        let all = || self.peers.iter();
+        all().any(|one| one.abstains) && all().any(|one| one.node == leader && one.has_answered)
+    }
+
+    /// Records the log position that a peer reports. Returns the reply, which has the position that
+    /// this node remembered for that peer before.
+    pub(crate) fn record_report(
+        &mut self,
+        shared: &Shared<impl StateMachine>,
+        wal: &mut dyn DynWal,
+        node: NodeId,
+        head: &FetchHead,
+    ) -> Option<Outgoing> {
+        let is_copy = self.trust == Trust::Copied && !self.is_sure;
+        let is_young = self.note_youth(shared, wal);
+        let (place, peer) = self.at(node)?;
+        let said = PeerMark {
+            node: u64::from(node.0),
+            birth: head.offset,
+            lsn: head.number,
+        };
+
+        let before = peer.said;
+        peer.doubts = head.group & IS_SURE == 0;
+        peer.lacks_history = head.group & LACKS_HISTORY > 0;
+        // A peer that may have lost records must not overwrite the position that it reported
+        // earlier.
+        if before.is_none() || !peer.doubts {
+            peer.said = Some(said);
+            wal.mark_peer(place, &said);
+        }
+
+        let answer = PartHead {
+            id: head.id,
+            group: (u64::from(is_copy) * IS_COPY) | (u64::from(is_young) * IS_YOUNG),
+            number: before.map_or(0, |before| before.lsn),
+            total: before.map_or(0, |before| before.birth),
+            status: before.map_or(PartStatus::Missing, |_| PartStatus::Ok),
+        };
+        Some(Outgoing::bare(Kind::PART, &answer.encode()))
+    }
+
+    /// Returns whether this node's disk is newer than the cluster, and records that in the marks.
+    /// That is the case if the node lost its votes before its log was ever known to be complete.
+    pub(crate) fn note_youth(
+        &mut self,
+        shared: &Shared<impl StateMachine>,
+        wal: &mut dyn DynWal,
+    ) -> bool {
+        let (node, found) = (shared.setup.node, self.found);
+        let mut replicas = shared.groups.replicas.iter();
+        let is_young = !found.was_settled
+            && !self.is_sure
+            && replicas.any(|one| one.raft.damage() == Damage::Votes);
+        let Some((place, own)) = self.at(node) else {
+            return false;
+        };
+        if is_young && own.said.is_none() {
+            let (node, birth, lsn) = (node.0.into(), found.birth, found.upto);
+            wal.mark_peer(place, own.said.insert(PeerMark { node, birth, lsn }));
+        }
+        own.said.is_some()
+    }
+
+    /// Rewrites the marks of the peers that are not in the layout, because their indexes in the
+    /// marks may have changed with the restart.
+    pub(super) fn mark_later_peers(&self, setup: &Setup, wal: &mut dyn DynWal) {
+        let peers = self.peers.iter().enumerate();
+        for (place, peer) in peers.skip(setup.nodes.len()) {
+            if let Some(said) = &peer.said {
+                wal.mark_peer(place, said);
+            }
+        }
+    }
+
+    /// Handles a peer's reply with the position that it remembers of this node's log. Returns false
+    /// if the frame is the reply to another request.
+    pub(crate) fn record_reply(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        comparisons: &mut Comparisons,
+        wal: &mut dyn DynWal,
+        head: &PartHead,
+        now: Time,
+    ) -> bool {
+        let found = self.found;
+        let mut all = self.peers.iter_mut();
+        let Some(peer) = all.find(|one| one.asked == head.id && head.id > 0) else {
+            return false;
+        };
+        if self.is_sure {
+            return true;
+        }
+        let is_known = head.status == PartStatus::Ok;
+        let saw_more = is_known && found.lacks(head.total, head.number);
+        peer.has_answered = true;
+        peer.is_original = head.group & IS_COPY == 0;
+        peer.abstains = head.group & IS_YOUNG > 0 && !found.was_settled;
+        // An older version cannot compare logs, so a copy cannot find out whether that peer has
+        // more entries.
+        let is_older = (shared.cluster.peers.get(peer.node)).is_some_and(|one| !can_compare(one));
+        if saw_more || self.trust == Trust::Copied && peer.is_original && is_older {
+            lose_votes_everywhere(&mut shared.groups, &mut shared.turn, now);
+        } else {
+            self.confirm_replicas(shared, comparisons, now);
+        }
+        self.note_youth(shared, wal);
+        true
+    }
+
+    /// Decides for each unconfirmed replica whether it is complete or must recover from its peers,
+    /// once enough members have replied.
+    pub(super) fn confirm_replicas(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        comparisons: &mut Comparisons,
+        now: Time,
+    ) {
+        let is_copy = self.trust == Trust::Copied;
+        for slot in 0..shared.groups.replicas.len() as u32 {
+            let replica = &mut shared.groups.replicas[slot as usize];
+            if !replica.raft.is_unconfirmed() {
+                continue;
+            }
+            let own = shared.setup.node;
+            let agrees = |node: NodeId| node == own || self.agrees(node);
+            let membership = replica.raft.membership();
+            let gives_up = |leader| self.gives_up(leader);
+            if is_copy && self.originals_suffice(membership, own) {
+                replica.raft.lose_votes(now);
+            } else if is_copy && (membership.members().iter()).all(|member| agrees(member.node)) {
+                comparisons.confirm_copy(slot);
+            } else if !is_copy && membership.is_election_quorum(agrees) {
+                replica.raft.confirm_memory(now);
+            } else if replica.raft.leader().is_some_and(gives_up) {
+                replica.raft.lose_votes(now);
+            } else {
+                continue;
+            }
+            decide::carry(replica, slot, &mut shared.turn, now);
+        }
+    }
+
+    /// Periodically sends this log's position to the peers. Each report also requests the position
+    /// that the peer remembers.
+    pub(crate) fn exchange<M: StateMachine>(
+        &mut self,
+        shared: &mut Shared<M>,
+        io: &mut DynIo<'_>,
+        old: &mut OldHistories,
+        levels: u64,
+        now: Time,
+    ) {
+        if now < self.next_at {
+            return;
+        }
+        self.next_at = now.plus(TOLD_EVERY_NS);
+        if !self.is_sure {
+            // Wait one interval before claiming a complete log, so that the marks that record it
+            // are durable.
+            self.is_sure = self.is_adopted;
+            self.is_adopted = self.settle_replicas(&mut shared.groups, &mut shared.turn, now);
+            if self.is_adopted {
+                io.wal.adopt_marks();
+            }
+        }
+        let was_lacking = old.is_lacking;
+        let lacks = |one: &Replica<M>| one.is_void && was_lacking || old_history::lacks_rows(one);
+        old.is_lacking = shared.groups.replicas.iter().any(lacks);
+        self.tell_lacking(shared, io, old, levels);
+        for at in 0..self.peers.len() {
+            let peer = self.peers[at];
+            let is_news = peer.told < io.wal.durable().0;
+            if peer.node != shared.setup.node && (is_news || !self.is_sure) {
+                self.tell(shared, io, old, levels, peer.node);
+            }
+        }
+    }
+
+    /// Sends a report to the peers that do not know yet whether this node lacks old history. A leader
+    /// must learn that before the node's snapshot is acknowledged.
+    pub(crate) fn tell_lacking(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        io: &mut DynIo<'_>,
+        old: &OldHistories,
+        levels: u64,
+    ) {
+        for at in 0..self.peers.len() {
+            let peer = self.peers[at];
+            if peer.node != shared.setup.node && peer.told_lacking != old.is_lacking {
+                self.tell(shared, io, old, levels, peer.node);
+            }
+        }
+    }
+
+    /// Sends this log's position to one peer. `levels` has the flags that announce this node's format
+    /// levels.
+    pub(crate) fn tell(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        io: &mut DynIo<'_>,
+        old: &OldHistories,
+        levels: u64,
+        node: NodeId,
+    ) {
+        let Some(connection) = shared.cluster.peers.get(node).and_then(|it| it.connection) else {
+            return;
+        };
+        let fresh = shared.cluster.peer_fetch.next_id();
+        let Some((_, peer)) = self.at(node) else {
+            return;
+        };
+        if peer.asked == 0 {
+            peer.asked = fresh;
+        }
+        let id = peer.asked;
+        let (is_sure, found) = (self.is_sure, self.found);
+        let is_copy = self.trust == Trust::Copied && !is_sure;
+        // A node that is not sure of its log yet reports the position that it found at startup.
+        let upto = match is_sure {
+            true => io.wal.durable().0,
+            false => found.upto,
+        };
+        let is_lacking = old.is_lacking;
+        let head = FetchHead {
+            id,
+            group: (u64::from(is_copy) * IS_COPY)
+                | (u64::from(is_sure) * IS_SURE)
+                | (u64::from(is_lacking) * LACKS_HISTORY)
+                | levels,
+            number: upto,
+            offset: found.birth,
+            bytes: 0,
+            kind: POSITION,
+        };
+        let question = Outgoing::bare(Kind::FETCH, &head.encode());
+        if io.transport.send(connection, question).is_ok()
+            && let Some((_, peer)) = self.at(node)
+        {
+            (peer.told, peer.told_lacking) = (upto, is_lacking);
+        }
+    }
+}
+
+/// Marks all unconfirmed replicas as having lost their votes, because the disk was replaced or
+/// rolled back.
+fn lose_votes_everywhere(groups: &mut Groups<impl StateMachine>, turn: &mut Turn, now: Time) {
+    for slot in 0..groups.replicas.len() as u32 {
+        let replica = &mut groups.replicas[slot as usize];
+        if replica.raft.is_unconfirmed() {
+            replica.raft.lose_votes(now);
+            decide::carry(replica, slot, turn, now);
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Passes the messages in a peer's envelope to the groups' Raft instances.
+
+use net::envelope::{Envelope, GroupMessage};
+use net::transport::{ConnectionId, Frame};
+use raft::ids::{GroupId, NodeId, Time};
+use raft::message::{Body, Message};
+use raft::state_machine::StateMachine;
+
+use crate::group::era;
+use crate::io::DynWal;
+use crate::peers::packet::{self, PacketError};
+use crate::peers::relay::Label;
+use crate::shard::disk_loss::comparison::Comparisons;
+use crate::shard::shared::Shared;
+use crate::shard::sites::relay;
+use crate::turn::decide;
+
+/// Handles an envelope. Returns false if it is malformed or did not come from a peer.
+pub(super) fn receive(
+    shared: &mut Shared<impl StateMachine>,
+    comparisons: &mut Comparisons,
+    wal: &dyn DynWal,
+    connection: ConnectionId,
+    frame: &Frame,
+    now: Time,
+) -> bool {
+    let Some(peer) = shared.cluster.peers.by_connection(connection) else {
+        return false;
+    };
+    let from = peer.node;
+    let Ok(envelope) = Envelope::parse(frame) else {
+        return false;
+    };
+    peer.hear(envelope.heartbeat, now);
+    let incarnation = peer.incarnation;
+    shared.cluster.liveness.heard(from, incarnation, now);
+    (shared.cluster.liveness).acknowledged(from, Time(envelope.heartbeat.echo));
+    shared.metrics.counts.envelopes_in += 1;
+    shared.turn.activity.has_news |= envelope.count > 0;
+    for received in envelope.messages() {
+        let Some(slot) = shared.groups.slots.get(&GroupId(received.group)).copied() else {
+            shared.metrics.counts.unknown_group += 1;
+            continue;
+        };
+        if receive_packet(shared, comparisons, wal, from, slot, &received, now).is_err() {
+            shared.turn.stash.clear();
+            return false;
+        }
+        shared.metrics.counts.messages_in += 1;
+    }
+    true
+}
+
+fn receive_packet(
+    shared: &mut Shared<impl StateMachine>,
+    comparisons: &mut Comparisons,
+    wal: &dyn DynWal,
+    from: NodeId,
+    slot: u32,
+    received: &GroupMessage,
+    now: Time,
+) -> Result<(), PacketError> {
+    let Some((label, relayed)) = Label::parse(&received.message) else {
+        let message = packet::decode(&received.message, &received.bulk, &mut shared.turn.stash)?;
+        step(shared, comparisons, wal, from, slot, &message, now);
+        return Ok(());
+    };
+    let message = packet::decode(relayed, &received.bulk, &mut shared.turn.stash)?;
+    relay::forward(shared, from, slot, received, &label, now);
+    let replica = &shared.groups.replicas[slot as usize];
+    if label.receivers.contains(&shared.setup.node)
+        && matches!(message.body, Body::Append(_))
+        && replica.raft.follows(label.leader, message.term)
+    {
+        step(shared, comparisons, wal, label.leader, slot, &message, now);
+    }
+    shared.turn.stash.clear();
+    Ok(())
+}
+
+/// Passes a message, whose entries are in `turn.stash`, to a group's Raft instance. A follower
+/// that is short of memory drops an append with entries, and its leader sends them again.
+fn step(
+    shared: &mut Shared<impl StateMachine>,
+    comparisons: &mut Comparisons,
+    wal: &dyn DynWal,
+    from: NodeId,
+    slot: u32,
+    message: &Message,
+    now: Time,
+) {
+    let last_term = shared.groups.replicas[slot as usize].raft.last_id().term;
+    let must_compare = era::is_later(message.term, last_term)
+        && !comparisons.may_follow(shared, wal, from, slot, message);
+    let replica = &mut shared.groups.replicas[slot as usize];
+    let is_dropped = !shared.turn.stash.is_empty()
+        && shared.turn.write_queue.snapshot_bytes > 0
+        && replica.is_overrun()
+        && replica.raft.follows(from, message.term);
+    if !is_dropped && !must_compare {
+        replica
+            .raft
+            .step(from, message, now, &shared.cluster.liveness);
+    }
+    decide::carry(replica, slot, &mut shared.turn, now);
+}

@@ -1,0 +1,347 @@
+//! Keeps a core's peers in line with the configurations of its groups, by dialling joining nodes
+//! and refusing removed ones.
+//!
+//! - The list of peers is not persisted. After a restart it is derived from the configurations
+//!   again.
+//! - Until a group has a target configuration, the peers are the nodes of the layout, and any
+//!   unlisted nodes while they are connected.
+//! - A removed node stays a peer until it has had time to learn of its removal, and while this node
+//!   may still need history from it.
+
+mod levels;
+pub mod orders;
+mod quorum_sizes;
+mod steering;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use net::transport::{PeerChange, Transport};
+use raft::ids::{NodeId, Time};
+use raft::membership::Membership;
+use raft::state_machine::StateMachine;
+use raft::target::Target;
+
+use crate::group::Groups;
+use crate::group::entry::LEVEL;
+use crate::group::replica::Replica;
+use crate::history::Histories;
+use crate::io::DynIo;
+use crate::mutants::{Mutant, is_planted};
+use crate::peers::Peer;
+use crate::peers::cluster::Cluster;
+use crate::peers::round_trip::election_timeout;
+use crate::setup::Setup;
+use crate::shard::disk_loss::admission;
+use crate::shard::disk_loss::peer_positions::PeerPositions;
+use crate::shard::shared::Shared;
+use crate::turn::decide;
+
+/// The maximum number of peers of one core.
+const PEERS_MAX: usize = 256;
+/// The number of groups above which a core checks their configurations only every [`PAUSE_NS`],
+/// unless a change is in progress.
+const GROUPS_FEW: usize = 64;
+const PAUSE_NS: u64 = 1_000_000_000;
+
+/// One shard's state for following membership changes and format levels.
+#[derive(Debug)]
+pub(crate) struct Members {
+    /// The nodes that the shard was opened with.
+    listed: Vec<NodeId>,
+    /// The layout with which the cluster was founded, which is passed on to joining nodes.
+    pub(super) founding: String,
+    /// The nodes that are dialled because a configuration names them, with their addresses.
+    met: BTreeMap<NodeId, SocketAddr>,
+    /// The peers that no group needs, each with the time since which that has been so.
+    needless: BTreeMap<NodeId, Time>,
+    /// The removed nodes that `refuse_retired` has named to the transport.
+    refused: BTreeSet<NodeId>,
+    pub(super) level_unasked: u8,
+    level_required: u8,
+    /// True if this node still has the disk with which the cluster was founded.
+    is_founder: bool,
+    /// The configured election timeout in nanoseconds, before it is adapted to the round-trip
+    /// times.
+    timeout: u64,
+    /// The time at which a group last returned to a larger commit quorum.
+    unsteady_at: Time,
+    look_at: Time,
+}
+
+impl Members {
+    pub(crate) fn new(setup: &Setup) -> Self {
+        Self {
+            listed: setup.nodes.clone(),
+            founding: String::new(),
+            met: BTreeMap::new(),
+            needless: BTreeMap::new(),
+            refused: BTreeSet::new(),
+            level_unasked: LEVEL,
+            level_required: 0,
+            is_founder: false,
+            timeout: setup.election_timeout,
+            unsteady_at: Time(0),
+            look_at: Time(0),
+        }
+    }
+
+    /// Updates the format levels, the election timeout and the peers, and advances membership
+    /// changes. Call it at every heartbeat.
+    pub(super) fn tend(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        positions: &mut PeerPositions,
+        history: &Histories,
+        io: &mut DynIo<'_>,
+        is_leaving: bool,
+        now: Time,
+    ) {
+        if now < self.look_at {
+            return;
+        }
+        self.look_at_levels(shared, positions, io);
+        levels::announce_levels(&mut shared.groups, &mut shared.turn, now);
+        self.follow_round_trips(shared, io.transport, now);
+        let has_target = configurations(&shared.groups.replicas).any(|one| one.target().is_some());
+        if has_target || shared.setup.nodes != self.listed {
+            self.follow_configurations(shared, positions, history, io, now);
+        }
+        let is_changing = has_target && !is_leaving && self.steer(shared, positions, now);
+        if !is_changing && shared.groups.replicas.len() > GROUPS_FEW {
+            self.look_at = now.plus(PAUSE_NS);
+        }
+    }
+
+    /// Makes the node a peer, unless it already is one or the limit of peers is reached.
+    pub(super) fn add_peer(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        positions: &mut PeerPositions,
+        node: NodeId,
+    ) {
+        if shared.setup.nodes.contains(&node) || shared.setup.nodes.len() > PEERS_MAX {
+            return;
+        }
+        shared.setup.nodes.push(node);
+        shared.cluster.peers.add(node);
+        shared.cluster.time.add(node);
+        positions.add(node, |other| {
+            let is_kept = self.listed.contains(&other) || shared.setup.nodes.contains(&other);
+            !is_kept && is_removed(&shared.groups.replicas, other)
+        });
+        shared.cluster.directory.has_news = true;
+        self.look_at = Time(0);
+        shared.cluster.list_addresses(&shared.setup);
+    }
+
+    fn follow_round_trips(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        transport: &mut dyn Transport,
+        now: Time,
+    ) {
+        let peers = shared
+            .setup
+            .nodes
+            .iter()
+            .filter_map(|node| shared.cluster.peers.get(*node));
+        let timeout = election_timeout(self.timeout, peers.filter_map(Peer::round_trip));
+        if timeout == shared.setup.election_timeout {
+            return;
+        }
+        shared.setup.election_timeout = timeout;
+        admission::keep_incumbents(&shared.setup, transport);
+        for (slot, replica) in (0..).zip(&mut shared.groups.replicas) {
+            replica.raft.set_election_timeout(timeout);
+            replica.raft.tick(now, &shared.cluster.liveness);
+            decide::carry(replica, slot, &mut shared.turn, now);
+        }
+    }
+
+    fn follow_configurations(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        positions: &mut PeerPositions,
+        history: &Histories,
+        io: &mut DynIo<'_>,
+        now: Time,
+    ) {
+        let own = shared.setup.node;
+        let needed = needed_nodes(&shared.groups, &mut shared.cluster);
+        let is_out = is_removed(&shared.groups.replicas, own);
+        // A node that is replaying configurations from before it joined does not dial their
+        // members.
+        if needed.contains(&own) && !is_out {
+            for &node in needed.iter().filter(|node| **node != own) {
+                self.meet(shared, positions, io.transport, node);
+            }
+        }
+        for node in shared.setup.nodes.clone() {
+            let is_removed = is_removed(&shared.groups.replicas, node);
+            let is_known = needed.contains(&node) || self.listed.contains(&node);
+            if is_known && !is_removed && !is_out {
+                self.needless.remove(&node);
+            } else {
+                self.part(shared, history, io, node, is_removed, now);
+            }
+        }
+        self.refuse_retired(shared, io.transport);
+        rank_nodes(&mut shared.setup, &mut shared.groups);
+        shared.cluster.list_addresses(&shared.setup);
+    }
+
+    /// Refuses the removed nodes that are not peers, such as those that left before this process
+    /// started. Their certificates would otherwise still be accepted.
+    fn refuse_retired(
+        &mut self,
+        shared: &Shared<impl StateMachine>,
+        transport: &mut dyn Transport,
+    ) {
+        let replicas = &shared.groups.replicas;
+        let Some(first) = replicas.first() else {
+            return;
+        };
+        for &node in first.committed_membership().retired() {
+            let is_new = !self.refused.contains(&node);
+            let is_stranger = node != shared.setup.node && !shared.setup.nodes.contains(&node);
+            if is_new && is_stranger && is_removed(replicas, node) {
+                self.refused.insert(node);
+                transport.change_peers(PeerChange::Refuse(node.0));
+            }
+        }
+    }
+
+    fn meet(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        positions: &mut PeerPositions,
+        transport: &mut dyn Transport,
+        node: NodeId,
+    ) {
+        self.add_peer(shared, positions, node);
+        if let Some(address) = shared.cluster.directory.address(node, shared.setup.core)
+            && self.met.insert(node, address) != Some(address)
+        {
+            transport.change_peers(PeerChange::Meet(node.0, address));
+        }
+    }
+
+    fn part(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        history: &Histories,
+        io: &mut DynIo<'_>,
+        node: NodeId,
+        is_removed: bool,
+        now: Time,
+    ) {
+        let Some(peer) = shared.cluster.peers.get(node) else {
+            return;
+        };
+        let (connection, is_alive) = (peer.connection, peer.alive);
+        let since = *self.needless.entry(node).or_insert(now);
+        let has_learned = now.since(since) >= shared.setup.election_timeout;
+        // Keep a connected node for now. An unknown one may be a leader whose entries, or even
+        // whose first heartbeat, have not arrived yet.
+        if connection.is_some()
+            && (!has_learned
+                || is_alive && (!is_removed || history.has_gaps(&shared.groups, io.wal)))
+        {
+            return;
+        }
+        io.transport.change_peers(match is_removed {
+            true => PeerChange::Refuse(node.0),
+            false => PeerChange::Forget(node.0),
+        });
+        if let Some(connection) = connection {
+            io.transport.close(connection);
+        }
+        self.met.remove(&node);
+        self.needless.remove(&node);
+        shared.cluster.peers.remove(node);
+        shared.cluster.time.remove(node);
+        shared.cluster.directory.has_news = true;
+        shared.setup.nodes.retain(|known| *known != node);
+        shared.setup.founders = shared.setup.founders.min(shared.setup.nodes.len());
+        // The node is no longer monitored, so the replicas that follow it must be informed here
+        // that it is gone.
+        for (slot, replica) in (0..).zip(&mut shared.groups.replicas) {
+            if replica.raft.leader() == Some(node) {
+                replica.raft.peer_reset(node, now);
+                decide::carry(replica, slot, &mut shared.turn, now);
+            }
+        }
+    }
+}
+
+/// Returns the members and the target voters of all groups. Also copies their addresses from
+/// the target configurations into the directory.
+fn needed_nodes(groups: &Groups<impl StateMachine>, cluster: &mut Cluster) -> BTreeSet<NodeId> {
+    let mut all: Vec<&Membership> = configurations(&groups.replicas).collect();
+    all.dedup();
+    all.sort_by_key(|membership| membership.target().map(|target| target.number));
+    let (mut needed, mut addresses) = (BTreeSet::new(), BTreeMap::new());
+    for membership in all {
+        needed.extend(membership.members().iter().map(|member| member.node));
+        if let Some(target) = membership.target() {
+            needed.extend(&target.voters);
+            addresses.extend(target.addresses.iter().map(|(node, text)| (*node, text)));
+        }
+    }
+    for (node, text) in addresses {
+        cluster.directory.set(node, text, false);
+    }
+    needed
+}
+
+/// Recomputes the order of preference for leadership, so that leaders are spread over the nodes
+/// that the target configuration allows to lead.
+fn rank_nodes(setup: &mut Setup, groups: &mut Groups<impl StateMachine>) {
+    let Some(target) = newest_target(&groups.replicas) else {
+        return;
+    };
+    let rank = |node: &NodeId| {
+        target
+            .voters
+            .iter()
+            .position(|voter| voter == node)
+            .unwrap_or(usize::MAX)
+    };
+    let nodes = &mut setup.nodes;
+    nodes.sort_by_key(|node| (!target.lets_lead(*node), rank(node)));
+    setup.founders = nodes.partition_point(|node| target.lets_lead(*node)).max(1);
+    for replica in &mut groups.replicas {
+        replica.raft.set_rank(setup.rank(replica.group));
+    }
+}
+
+/// Returns the newest target configuration that any of these groups has committed.
+fn newest_target<M>(replicas: &[Replica<M>]) -> Option<&Target> {
+    let targets = replicas
+        .iter()
+        .filter_map(|replica| replica.committed_membership().target());
+    targets.max_by_key(|target| target.number)
+}
+
+/// Returns the configurations whose nodes these groups may need as peers.
+fn configurations<M>(replicas: &[Replica<M>]) -> impl Iterator<Item = &Membership> {
+    replicas.iter().flat_map(|replica| {
+        let behind_loss = replica.behind_loss.as_deref();
+        [replica.committed_membership(), replica.raft.membership()]
+            .into_iter()
+            .chain(behind_loss.filter(|_| replica.raft.knows_lost_end()))
+    })
+}
+
+/// Returns whether all of these groups have removed the node permanently.
+fn is_removed<M>(replicas: &[Replica<M>], node: NodeId) -> bool {
+    let has_removed = |replica: &Replica<M>| {
+        let membership = replica.committed_membership();
+        membership.target().is_some() && membership.retired().contains(&node)
+    };
+    if is_planted(Mutant::RefusedTooEarly) {
+        return replicas.iter().any(has_removed);
+    }
+    !replicas.is_empty() && replicas.iter().all(has_removed)
+}

@@ -1,0 +1,304 @@
+//! Handles requests about the cluster itself, which list its nodes or order a change of its
+//! membership.
+//!
+//! These requests are addressed to the pseudo-group [`CORE`], and are answered immediately with
+//! JSON. An *order* gives the groups a numbered target configuration.
+//!
+//! | operation | body | reply |
+//! |---|---|---|
+//! | [`NODES`] | none | [`Nodes`] |
+//! | [`ORDER`] | none, or a u64 and a target for the groups below that number | [`Progress`] |
+//!
+//! An order reaches only the groups that this core leads, and may be lost if their leader changes.
+//! So the client repeats it until [`Progress`] shows that it has taken effect.
+
+use std::net::SocketAddr;
+
+use net::handshake::LEVEL_OF_MEMBERS;
+pub use net::request::CORE;
+use raft::config::Damage;
+use raft::effects::Role;
+use raft::ids::{GroupId, NodeId, Time};
+use raft::state_machine::StateMachine;
+use raft::steering::Step;
+use raft::target::{Target, TargetError};
+use serde::{Deserialize, Serialize};
+
+use crate::group::entry::LEVEL;
+use crate::group::replica::Replica;
+use crate::history::Histories;
+use crate::io::DynWal;
+pub use crate::operations::{NODES, ORDER};
+use crate::peers::placement::Placement;
+use crate::shard::disk_loss::peer_positions::PeerPositions;
+use crate::shard::membership::{Members, newest_target};
+use crate::shard::shared::Shared;
+use crate::shard::sites::residency;
+
+/// The nodes of a cluster, as one core knows them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Nodes {
+    /// The number of the newest target configuration, or 0 while the initial layout applies.
+    pub order: u64,
+    /// The voters of that target configuration in its order, followed by the other members.
+    pub nodes: Vec<Node>,
+    /// The number of nodes at the front of `nodes` that are voters of the target configuration.
+    pub wanted: usize,
+}
+
+/// A node of the cluster and its address.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Node {
+    /// The id of the node.
+    pub id: u32,
+    /// The host and port of the node's core 0 as they were configured, or an empty string if they
+    /// are unknown.
+    pub place: String,
+    /// The socket address to which `place` resolves, if it is known.
+    pub address: Option<SocketAddr>,
+}
+
+/// The progress of one core's groups towards their target configuration, as this node's replicas
+/// know it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Progress {
+    /// The nodes of the cluster.
+    pub nodes: Nodes,
+    /// The newest committed target configuration in encoded form. It is empty if there is none.
+    pub target: Vec<u8>,
+    /// The layout with which the cluster was founded.
+    pub founding: String,
+    /// The ids of the removed nodes, which cannot be used again.
+    pub removed: Vec<u32>,
+    /// The highest format level that this node's version supports.
+    pub program_level: u8,
+    /// The lowest format level of the core's groups.
+    pub level: u8,
+    /// The number of groups on this core.
+    pub groups: u64,
+    /// The number of groups that have reached the target configuration.
+    pub reached: u64,
+    /// The number of groups in which this node is an undamaged voter.
+    pub votes: u64,
+    /// The number of groups that this node leads.
+    pub leads: u64,
+    /// The voters of the core's first group.
+    pub voters: Vec<u32>,
+    /// The sizes of the election quorum and the commit quorum of the core's first group.
+    pub quorum: (usize, usize),
+    /// The nodes that must catch up before the groups that this core leads can take their next
+    /// step, each with the number of entries that it lacks.
+    pub waits_for: Vec<(u32, u64)>,
+    /// True while the core is still backfilling history from its peers.
+    pub lacks_history: bool,
+    /// The reason why the target configuration was refused, if it was.
+    pub refused: Option<String>,
+}
+
+/// The whole reply to [`ORDER`]. A client that reads it as [`Progress`] ignores the placement.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Placed {
+    /// The progress of the core's groups.
+    #[serde(flatten)]
+    pub progress: Progress,
+    /// The facts about the node that residency depends on. An older version reports none.
+    #[serde(default)]
+    pub placement: Placement,
+}
+
+/// The reason why a target configuration is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum OrderError {
+    /// The target configuration is invalid, either in general or for this group.
+    #[error(transparent)]
+    Target(#[from] TargetError),
+    /// The target's format level is too low for membership changes, or too high for this version.
+    #[error("the format level must be between {LEVEL_OF_MEMBERS} and {LEVEL}, but is {0}")]
+    Level(u8),
+    /// The rules forbid the place of the node with this id.
+    #[error(
+        "the rules forbid the site or the address of node {0}, or demand keys that it lacks; check its `location` and `--keys`"
+    )]
+    OutsideResidency(u32),
+    /// The voters would be at the first number of sites, and a rule demands copies at the second.
+    #[error("the voters would be at {0} sites, but a rule demands copies at {1}")]
+    TooFewSites(usize, u8),
+}
+
+/// Encodes the body of an [`ORDER`] request that applies `target` to the groups whose numbers are
+/// less than `below`.
+#[must_use]
+pub fn order_body(below: u64, target: &Target) -> Vec<u8> {
+    let mut body = below.to_le_bytes().to_vec();
+    target.encode(&mut body);
+    body
+}
+
+impl Members {
+    /// Implements [`crate::Shard::order`].
+    pub(crate) fn propose_target(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        group: GroupId,
+        target: &Target,
+        now: Time,
+    ) -> Result<(), OrderError> {
+        if !(LEVEL_OF_MEMBERS..=LEVEL).contains(&target.level) {
+            return Err(OrderError::Level(target.level));
+        }
+        let replica = shared.groups.replica(group);
+        let Some(replica) = replica.filter(|replica| replica.raft.role() == Role::Leader) else {
+            return Ok(());
+        };
+        let membership = replica.raft.membership();
+        if membership.target() == Some(target) {
+            return Ok(());
+        }
+        membership.accepts(target)?;
+        check_residency(shared, replica, target)?;
+        let level_of = |node| shared.cluster.peers.get(node).map_or(0, |peer| peer.level);
+        let knows = |node| node == shared.setup.node || level_of(node) >= target.level;
+        if membership.is_election_quorum(knows) && membership.is_commit_quorum(knows) {
+            shared.command(group, now, |raft| raft.set_target(target));
+            self.look_at = now;
+        }
+        Ok(())
+    }
+
+    /// Carries out an [`ORDER`] request, and returns its reply, or `None` if its body is malformed.
+    pub(crate) fn ordered(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        positions: &PeerPositions,
+        history: &Histories,
+        wal: &dyn DynWal,
+        body: &[u8],
+        now: Time,
+    ) -> Option<Placed> {
+        let mut refused = None;
+        if !body.is_empty() {
+            let (below, target) = body.split_first_chunk()?;
+            let (below, target) = (u64::from_le_bytes(*below), Target::decode(target).ok()?);
+            let groups = shared.setup.own_groups().take_while(|it| it.0 < below);
+            let mut groups = Vec::from_iter(groups).into_iter();
+            refused = groups.find_map(|it| self.propose_target(shared, it, &target, now).err());
+        }
+        let mut progress = Progress {
+            lacks_history: history.has_gaps(&shared.groups, wal),
+            nodes: nodes(shared),
+            founding: self.founding.clone(),
+            program_level: LEVEL,
+            level: LEVEL,
+            refused: refused.map(|error| error.to_string()),
+            ..Progress::default()
+        };
+        if let Some(target) = newest_target(&shared.groups.replicas) {
+            target.encode(&mut progress.target);
+        }
+        if let Some(first) = (shared.groups.replicas.first()).map(Replica::committed_membership) {
+            let voters = first
+                .members()
+                .iter()
+                .filter(|member| member.votes_incoming());
+            progress.voters = voters.map(|member| member.node.0).collect();
+            progress.quorum = (first.quorum().election(), first.quorum().commit());
+        }
+        for replica in &shared.groups.replicas {
+            self.count(shared, positions, replica, &mut progress, now);
+        }
+        Some(Placed {
+            progress,
+            placement: residency::placement(shared),
+        })
+    }
+
+    fn count<M: StateMachine>(
+        &self,
+        shared: &Shared<M>,
+        positions: &PeerPositions,
+        replica: &Replica<M>,
+        progress: &mut Progress,
+        now: Time,
+    ) {
+        let (raft, membership) = (&replica.raft, replica.committed_membership());
+        let target = membership.target();
+        let is_led = |leader| target.is_none_or(|target| target.lets_lead(leader));
+        let has_reached = target.map_or(0, |target| target.number) == progress.nodes.order
+            && membership.is_at_target()
+            && raft.leader().is_some_and(is_led);
+        let is_whole = raft.damage() == Damage::None && !raft.is_unconfirmed();
+        progress.groups += 1;
+        progress.reached += u64::from(has_reached);
+        progress.votes += u64::from(is_whole && membership.is_voter(raft.id()));
+        progress.leads += u64::from(raft.role() == Role::Leader);
+        progress.level = progress.level.min(replica.writes);
+
+        for node in membership.retired() {
+            if !progress.removed.contains(&node.0) {
+                progress.removed.push(node.0);
+            }
+        }
+        if let Step::WaitFor(node) = self.next_step(shared, positions, replica, now) {
+            let peer = raft.peers().find(|peer| peer.node == node);
+            let lacks = raft.last_index().0 - peer.map_or(0, |peer| peer.matched.0);
+            match progress.waits_for.iter_mut().find(|one| one.0 == node.0) {
+                Some(one) => one.1 += lacks,
+                None => progress.waits_for.push((node.0, lacks)),
+            }
+        }
+    }
+}
+
+/// Returns the reply to a [`NODES`] request.
+pub(crate) fn nodes(shared: &Shared<impl StateMachine>) -> Nodes {
+    let target = newest_target(&shared.groups.replicas);
+    let wanted = target.map_or(&shared.setup.nodes[..shared.setup.founders], |target| {
+        &target.voters
+    });
+    let is_member = |node: NodeId| {
+        let mut replicas = shared.groups.replicas.iter();
+        replicas.any(|replica| replica.committed_membership().member(node).is_some())
+    };
+    let others =
+        (shared.setup.nodes.iter()).filter(|node| !wanted.contains(node) && is_member(**node));
+    let directory = &shared.cluster.directory;
+    let node = |node: &NodeId| Node {
+        id: node.0,
+        place: directory.text(*node).to_owned(),
+        address: directory.address(*node, 0),
+    };
+    Nodes {
+        order: target.map_or(0, |target| target.number),
+        nodes: wanted.iter().chain(others).map(node).collect(),
+        wanted: wanted.len(),
+    }
+}
+
+/// Checks a target's voters against the residency, as far as their sites are known.
+fn check_residency<M: StateMachine>(
+    shared: &Shared<M>,
+    replica: &Replica<M>,
+    target: &Target,
+) -> Result<(), OrderError> {
+    let (Some(residency), known) = (replica.machine.residency(), &shared.cluster.placements) else {
+        return Ok(());
+    };
+    let is_known = |node: &NodeId| known.site_of(shared.setup.node, *node).is_some();
+    let mut newcomers = target
+        .voters
+        .iter()
+        .filter(|node| !replica.raft.membership().is_voter(**node));
+    if let Some(node) = newcomers
+        .find(|node| is_known(node) && !shared.cluster.permits_peer(&replica.machine, **node))
+    {
+        return Err(OrderError::OutsideResidency(node.0));
+    }
+    let unknown = target.voters.iter().filter(|node| !is_known(node)).count();
+    let most = known.count_sites(shared.setup.node, target.voters.iter().copied()) + unknown;
+    match most < residency.sites_max().into() {
+        true => Err(OrderError::TooFewSites(most, residency.sites_max())),
+        false => Ok(()),
+    }
+}

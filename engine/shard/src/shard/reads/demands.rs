@@ -1,0 +1,208 @@
+//! Handles requests with a consistency option ([`net::demand`]): reads that bypass the leader, and
+//! writes that wait for more copies.
+//!
+//! A read that no quorum confirms, for example because the peers run older versions, falls back to
+//! a linearizable read through the leader. That satisfies every option.
+
+use bytes::Bytes;
+use net::demand::{Demand, Freshness};
+use net::fetch::{FetchHead, PartHead, PartStatus};
+use net::request::{Consistency, RequestHead, Status};
+use net::transport::{ConnectionId, Frame, Transport};
+use raft::effects::Role;
+use raft::ids::{GroupId, Index, NodeId, Time};
+use raft::membership::Membership;
+use raft::quorum_read::ReadAnswer;
+use raft::state_machine::StateMachine;
+
+use crate::peers::inquiry;
+use crate::peers::question::LOG_END;
+use crate::shard::reads::queues::Reads;
+use crate::shard::shared::Shared;
+use crate::turn::receive::{self, Received};
+use crate::turn::{Turn, decide, held_replies};
+
+impl Reads {
+    /// Handles a request whose group field encodes a consistency option. Refuses it if it encodes
+    /// none, or names no group of the cluster. Returns the slot of the replica that has accepted
+    /// the request, if it must be passed on to its next stage.
+    pub(crate) fn demanded(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        transport: &impl Transport,
+        connection: ConnectionId,
+        mut head: RequestHead,
+        frame: Frame,
+        now: Time,
+    ) -> Option<u32> {
+        let decoded = Demand::decode(head.group);
+        let Some((demand, group)) = decoded.filter(|(_, group)| *group < shared.setup.groups)
+        else {
+            shared.metrics.counts.unknown_group += 1;
+            (shared.turn.replies).refuse(connection, &head, Status::UnknownGroup, None);
+            return None;
+        };
+        let (group, turn) = (GroupId(group), &mut shared.turn);
+        let Some(&slot) = shared.groups.slots.get(&group) else {
+            turn.replies
+                .redirect(connection, &head, shared.setup.core_of(group));
+            return None;
+        };
+        let replica = &mut shared.groups.replicas[slot as usize];
+        match demand {
+            Demand::Fresh(_) => head.consistency = Consistency::Linearizable,
+            Demand::Durable(durability) => {
+                // Refuse a write whose demanded copies cannot be made now, rather than execute it
+                // without a reply.
+                let raft = &replica.raft;
+                let live = raft
+                    .peers()
+                    .filter(|peer| peer.live)
+                    .map(|peer| peer.node.0);
+                if raft.role() == Role::Leader && !durability.is_met_by(live) {
+                    turn.replies
+                        .refuse(connection, &head, Status::Busy, raft.leader());
+                    return None;
+                }
+            }
+        }
+        let (replies, waiting) = (&mut turn.replies, &mut turn.waiting);
+        match (
+            receive::accept(replica, replies, waiting, connection, head, frame, now),
+            demand,
+        ) {
+            (Received::Confirm, Demand::Fresh(freshness)) => {
+                self.read_fresh(shared, transport, slot, freshness, now)
+            }
+            (Received::Done, _) => {}
+            _ => return Some(slot),
+        }
+        None
+    }
+
+    /// Releases the read that was just received if a recent confirmation is fresh enough, and
+    /// otherwise queues it for a quorum read.
+    fn read_fresh(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        transport: &impl Transport,
+        slot: u32,
+        freshness: Freshness,
+        now: Time,
+    ) {
+        let replica = &mut shared.groups.replicas[slot as usize];
+        let read = replica.waiting_reads.pop().expect("it was just received");
+        let (fresh, replies) = (
+            shared.turn.fresh_reads.entry(slot).or_default(),
+            &mut shared.turn.replies,
+        );
+        if let Freshness::WithinMs(age) = freshness
+            && fresh.is_within(replica, u64::from(age) * 1_000_000, now)
+        {
+            self.queue(shared, transport, slot, read, now);
+        } else if fresh.has_room() {
+            fresh.push(read);
+        } else {
+            replies.refuse(read.connection, &read.head, Status::Busy, None);
+        }
+    }
+
+    /// Releases the reads and writes whose consistency option is now satisfied, and starts the
+    /// quorum reads that are due. Call it after entries were applied.
+    pub(crate) fn meet_demands(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        transport: &mut impl Transport,
+        now: Time,
+    ) {
+        let patience = shared.setup.patience();
+        if !shared.turn.replies.held.is_empty() {
+            held_replies::release(
+                &mut shared.turn.replies,
+                &shared.groups,
+                &shared.cluster.placements,
+                patience,
+                now,
+            );
+        }
+        if shared.turn.fresh_reads.is_empty() {
+            return;
+        }
+        let mut all = std::mem::take(&mut shared.turn.fresh_reads);
+        all.retain(|&slot, fresh| {
+            if fresh.is_due(now) {
+                let id = shared.cluster.peer_fetch.next_id();
+                fresh.begin(id, 1 + ask_voters(shared, transport, slot, id), now);
+                fresh.answered(id, || {
+                    shared.groups.replicas[slot as usize].raft.read_answer()
+                });
+            }
+            let replica = &shared.groups.replicas[slot as usize];
+            let (ready, mut failed) = fresh.settle(replica, patience / 2, now);
+            for read in ready {
+                self.queue(shared, transport, slot, read, now);
+            }
+            if !failed.is_empty() {
+                let replica = &mut shared.groups.replicas[slot as usize];
+                replica.waiting_reads.append(&mut failed);
+                decide::confirm_reads(replica, slot, &mut shared.turn, now);
+            }
+            !fresh.is_idle()
+        });
+        shared.turn.fresh_reads = all;
+    }
+}
+
+/// Requests the last log index from the other live voters of a group. Returns the number of
+/// requests that were sent.
+fn ask_voters(
+    shared: &Shared<impl StateMachine>,
+    transport: &mut dyn Transport,
+    slot: u32,
+    id: u64,
+) -> usize {
+    let replica = &shared.groups.replicas[slot as usize];
+    let peers = shared.cluster.peers.iter();
+    let voters = peers.filter(|peer| peer.alive && replica.raft.membership().is_voter(peer.node));
+    let mut asked = 0;
+    for connection in voters.filter_map(|peer| peer.connection) {
+        let question = inquiry::ask(LOG_END, id, replica.group.0);
+        asked += usize::from(transport.send(connection, question).is_ok());
+    }
+    asked
+}
+
+/// Replies to a peer's quorum read with the group's last log index and membership on this node.
+pub(crate) fn tell_log_end(
+    shared: &Shared<impl StateMachine>,
+    transport: &mut dyn Transport,
+    connection: ConnectionId,
+    head: &FetchHead,
+) {
+    let answer = shared
+        .groups
+        .replica(GroupId(head.number))
+        .and_then(|replica| replica.raft.read_answer());
+    let told = answer.map(|answer| {
+        let mut members = Vec::new();
+        answer.membership.encode(&mut members);
+        (answer.last.0, members)
+    });
+    // If the reply cannot be sent, the peer's quorum read continues without it.
+    let _ = transport.send(connection, inquiry::answer(head, shared.setup.node, told));
+}
+
+/// Records a voter's reply to a quorum read. Returns false if no quorum read has the reply's
+/// id.
+pub(crate) fn log_end_came(turn: &mut Turn, head: &PartHead, bulk: &Bytes) -> bool {
+    let answer = || {
+        let membership = Membership::decode(bulk).ok();
+        Some(ReadAnswer {
+            node: NodeId(u32::try_from(head.number).ok()?),
+            last: Index(head.total),
+            membership: membership.filter(|_| head.status == PartStatus::Ok)?,
+        })
+    };
+    let mut all = turn.fresh_reads.values_mut();
+    all.any(|fresh| fresh.answered(head.id, answer))
+}

@@ -1,0 +1,247 @@
+//! Sends the groups' Raft messages, and reads entries from the log for followers that need ones
+//! which are no longer in memory.
+
+use net::transport::Transport;
+use raft::effects::Role;
+use raft::ids::{EntryId, NodeId, Time};
+use raft::message::{Body, Message};
+use raft::state_machine::StateMachine;
+use wal::{Device, OwnedRecord, Wal};
+
+use crate::group::entry::Entry;
+use crate::io::Io;
+use crate::limits;
+use crate::peers::catch_up::{Behind, CatchUp, Waiting};
+use crate::peers::packet;
+use crate::shard::background::Background;
+use crate::shard::shared::Shared;
+use crate::shard::sites::{Sites, relay};
+use crate::turn::replicate::{Packed, entry_of, fits, pack_append, pack_message};
+use crate::turn::{apply, decide};
+
+/// The sending side of one shard's replication.
+#[derive(Default)]
+pub(crate) struct Replication {
+    pub(super) catch_up: CatchUp,
+}
+
+impl Replication {
+    /// Dispatches the finished log reads to the services that started them, and sends the groups'
+    /// messages.
+    pub(super) fn send(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        io: &mut Io<impl Device, impl Transport>,
+        background: &mut Background,
+        sites: &mut Sites,
+        now: Time,
+    ) {
+        let (snapshots, history) = (&mut background.snapshots, &mut background.history);
+        let (log_space, mut read) = (&mut background.log_space, false);
+        while let Some((token, records)) = io.wal.next_read() {
+            let Some((token, records)) = history.sealing.have_read(token, records) else {
+                continue;
+            };
+            let Some((token, records)) = history.offloading.have_read(token, records) else {
+                continue;
+            };
+            let Some((token, records)) = history.reads.have_read(token, records) else {
+                continue;
+            };
+            let Some((token, records)) = snapshots.serves.have_read_log(token, records) else {
+                continue;
+            };
+            let context = &mut shared.context(io);
+            let Some((token, records)) = log_space.gap_read(context, token, records, now) else {
+                continue;
+            };
+            read = true;
+            let Some((waiting, behind)) = self.catch_up.finish(token) else {
+                continue;
+            };
+            match records {
+                Ok(records) => self.caught_up(shared, sites, &waiting, behind, &records, now),
+                Err(_) => self.give_back(shared, waiting.to, waiting.slot, &waiting.message, now),
+            }
+        }
+        if read {
+            self.ask_again(shared, now);
+        }
+        self.send_outbound(shared, io, sites, now);
+    }
+
+    fn send_outbound(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        io: &mut Io<impl Device, impl Transport>,
+        sites: &mut Sites,
+        now: Time,
+    ) {
+        let mut outbound = std::mem::take(&mut shared.turn.outbound);
+        outbound.retain(|(to, slot, message)| !sites.withholds(shared, *to, *slot, message, now));
+        relay::pack_relayed(shared, &mut outbound, now);
+        for (to, slot, message) in outbound.drain(..) {
+            let replica = &shared.groups.replicas[slot as usize];
+            let Some(peer) = shared
+                .cluster
+                .peers
+                .get_mut(to)
+                .filter(|peer| peer.connection.is_some())
+            else {
+                continue;
+            };
+            if matches!(message.body, Body::AppendReply(_)) && apply::lags(replica) {
+                shared.turn.outbound.push((to, slot, message));
+                continue;
+            }
+            let Some(message) = self.catch_up.line_up(to, slot, message) else {
+                continue;
+            };
+            shared.metrics.counts.messages_out += 1;
+            match pack_message(peer, replica, &[], &message, now) {
+                Packed::Done => {}
+                Packed::NotInMemory => self.catch_up(shared, &mut io.wal, to, slot, message, now),
+            }
+        }
+        outbound.append(&mut shared.turn.outbound);
+        shared.turn.outbound = outbound;
+        for peer in shared.cluster.peers.iter_mut() {
+            shared.metrics.counts.envelopes_out += u64::from(peer.building);
+            peer.close_envelope(now);
+            if !peer.send(&mut io.transport) {
+                shared.metrics.counts.deaf_peers += 1;
+                if let Some(connection) = peer.connection {
+                    io.transport.close(connection);
+                }
+            }
+        }
+    }
+
+    /// Starts a log read for the entries of an append, or returns the message to Raft if no read
+    /// can be started.
+    fn catch_up(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        wal: &mut Wal<impl Device>,
+        to: NodeId,
+        slot: u32,
+        message: Message,
+        now: Time,
+    ) {
+        let group = shared.groups.replicas[slot as usize].group;
+        let entries = match &message.body {
+            Body::Append(append) => append.entries(),
+            _ => None,
+        };
+        let Some(entries) = entries.filter(|_| self.catch_up.has_room()) else {
+            self.give_back(shared, to, slot, &message, now);
+            return;
+        };
+        let token = self.catch_up.wait(Waiting { to, slot, message });
+        let read = wal.read(
+            group.0,
+            entries.start().0,
+            entries.end().0,
+            limits::CATCH_UP_BYTES,
+            token,
+        );
+        if read.is_err()
+            && let Some(waiting) = self.catch_up.done(token)
+        {
+            self.give_back(shared, waiting.to, waiting.slot, &waiting.message, now);
+        }
+    }
+
+    /// Notifies the groups whose appends were returned to Raft that they may retry, as far as log
+    /// reads are available.
+    pub(super) fn ask_again(&mut self, shared: &mut Shared<impl StateMachine>, now: Time) {
+        for (to, slot) in self.catch_up.may_ask_again() {
+            let replica = &mut shared.groups.replicas[slot as usize];
+            replica.raft.payload_ready(to);
+            decide::carry(replica, slot, &mut shared.turn, now);
+        }
+    }
+
+    /// Informs Raft that an append was not sent because its entries could not be read.
+    fn give_back(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        to: NodeId,
+        slot: u32,
+        message: &Message,
+        now: Time,
+    ) {
+        let Body::Append(append) = &message.body else {
+            return;
+        };
+        let replica = &mut shared.groups.replicas[slot as usize];
+        replica.raft.payload_missing(to, append.first());
+        self.catch_up.gave_back(to, slot);
+        decide::carry(replica, slot, &mut shared.turn, now);
+    }
+
+    /// Sends the part of a waiting append whose entries were read from the log. Queues its
+    /// remainder, followed by the appends that waited for it.
+    fn caught_up(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        sites: &mut Sites,
+        waiting: &Waiting,
+        behind: Behind,
+        records: &[OwnedRecord],
+        now: Time,
+    ) {
+        let Body::Append(append) = &waiting.message.body else {
+            return;
+        };
+        if sites.withholds(shared, waiting.to, waiting.slot, &waiting.message, now) {
+            return;
+        }
+        let entries: Option<Vec<Entry>> = records.iter().map(entry_of).collect();
+        let Some(entries) = entries.filter(|entries| fits(append, entries)) else {
+            self.give_back(shared, waiting.to, waiting.slot, &waiting.message, now);
+            return;
+        };
+        let Some(peer) = shared
+            .cluster
+            .peers
+            .get_mut(waiting.to)
+            .filter(|peer| peer.connection.is_some())
+        else {
+            return;
+        };
+        let replica = &shared.groups.replicas[waiting.slot as usize];
+        let (group, term) = (replica.group, waiting.message.term);
+        if replica.raft.role() != Role::Leader || replica.raft.term() != term {
+            // This node no longer leads in the message's term, and a peer that knows this must not
+            // receive the message.
+            return;
+        }
+        let last = entries.last().map(|entry| EntryId {
+            term: entry.term,
+            index: entry.index,
+        });
+        let Some(last) = last else { return };
+        let (front, back) = packet::split(append, last);
+        pack_append(
+            peer,
+            group,
+            &[],
+            &Message {
+                term,
+                body: Body::Append(front),
+            },
+            &entries,
+            now,
+        );
+        let rest = (back.count() > 0 && !behind.is_anew).then_some(Message {
+            term,
+            body: Body::Append(back),
+        });
+        let next = rest.into_iter().chain(behind.messages);
+        shared
+            .turn
+            .outbound
+            .splice(..0, next.map(|message| (waiting.to, waiting.slot, message)));
+    }
+}

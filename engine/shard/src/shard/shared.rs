@@ -1,0 +1,64 @@
+//! The state that the components of a shard share, which does no I/O.
+
+use net::transport::{ConnectionId, Transport};
+use raft::ids::{GroupId, Time};
+use raft::raft::Raft;
+use raft::state_machine::StateMachine;
+use wal::Device;
+
+use crate::context::Context;
+use crate::group::Groups;
+use crate::io::Io;
+use crate::metrics::Metrics;
+use crate::peers::cluster::Cluster;
+use crate::setup::Setup;
+use crate::turn::{Turn, decide};
+
+/// The parts of one shard that most of its components read or change.
+pub(crate) struct Shared<M> {
+    pub(crate) setup: Setup,
+    pub(crate) groups: Groups<M>,
+    pub(crate) cluster: Cluster,
+    pub(crate) turn: Turn,
+    pub(crate) metrics: Metrics,
+}
+
+impl<M: StateMachine> Shared<M> {
+    /// Lends these parts and the I/O interfaces to a background service.
+    pub(crate) fn context<'a, D: Device, T: Transport>(
+        &'a mut self,
+        io: &'a mut Io<D, T>,
+    ) -> Context<'a, (D, T, M)> {
+        Context {
+            setup: &self.setup,
+            io,
+            groups: &mut self.groups,
+            cluster: &mut self.cluster,
+            turn: &mut self.turn,
+            metrics: &mut self.metrics,
+        }
+    }
+
+    /// Calls a method of the group's Raft instance and carries out its effects. Returns `None` if
+    /// this core does not have the group.
+    pub(super) fn command<R>(
+        &mut self,
+        group: GroupId,
+        now: Time,
+        question: impl FnOnce(&mut Raft) -> R,
+    ) -> Option<R> {
+        let slot = *self.groups.slots.get(&group)?;
+        let replica = &mut self.groups.replicas[slot as usize];
+        let answer = question(&mut replica.raft);
+        decide::carry(replica, slot, &mut self.turn, now);
+        Some(answer)
+    }
+
+    /// Closes a connection that sent an invalid frame, because its later frames cannot be trusted
+    /// either.
+    pub(super) fn malformed(&mut self, transport: &mut dyn Transport, connection: ConnectionId) {
+        self.metrics.counts.malformed += 1;
+        self.turn.activity.has_news = true;
+        transport.close(connection);
+    }
+}

@@ -1,0 +1,20 @@
+//! The rules and optimizations that depend on the sites at which the nodes are.
+
+pub(super) mod relay;
+pub(super) mod residency;
+pub(super) mod succession;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use raft::ids::{NodeId, Time};
+
+/// One shard's state for enforcing the residency of its groups.
+#[derive(Default)]
+pub(crate) struct Sites {
+    /// The peers that have been told this node's site on their present connection.
+    informed: BTreeSet<NodeId>,
+    /// The peers and groups for which entries are withheld, each with the time since which they are.
+    withheld: BTreeMap<(NodeId, u32), Time>,
+    /// The groups whose residency forbids this node itself.
+    outside: BTreeSet<u32>,
+}

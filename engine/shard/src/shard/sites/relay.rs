@@ -1,0 +1,106 @@
+//! Relays entries so that they cross a high-latency link only once per site, where one node
+//! forwards them to the others.
+//!
+//! - Only the stream of new entries is relayed. Probes and replies travel directly, so a leader
+//!   counts each node's own acknowledgement. An append that a relay loses is sent again like any
+//!   lost append.
+//! - A site gets a relay only while the group can commit without that site.
+//! - A relayed append never makes a node follow its sender, because it may arrive after that leader
+//!   has stepped down.
+
+use net::envelope::GroupMessage;
+use raft::ids::{GroupId, Index, NodeId, Time};
+use raft::message::{Body, Message};
+use raft::progress::Flow;
+use raft::state_machine::StateMachine;
+
+use crate::peers::Peer;
+use crate::peers::relay::Label;
+use crate::shard::shared::Shared;
+use crate::turn::replicate::{pack_message, push_packet};
+
+/// Removes the appends that go through relays from `outbound`, and sends identical ones to
+/// their relay as a single packet.
+pub(crate) fn pack_relayed(
+    shared: &mut Shared<impl StateMachine>,
+    outbound: &mut Vec<(NodeId, u32, Message)>,
+    now: Time,
+) {
+    if shared.cluster.balance.distances.relays.is_empty() {
+        return;
+    }
+    let mut relayed = Vec::new();
+    outbound.retain(|(to, slot, message)| {
+        let way = relay_for(shared, *to, *slot, message);
+        relayed.extend(way.map(|(relay, first)| ((relay, *slot, first), message.clone(), *to)));
+        way.is_none()
+    });
+    relayed.sort_by_key(|(order, ..)| *order);
+    for equal in relayed.chunk_by(|one, next| (one.0, &one.1) == (next.0, &next.1)) {
+        let ((relay, slot, _), message, _) = &equal[0];
+        let label = Label {
+            leader: shared.setup.node,
+            receivers: equal.iter().map(|(.., to)| *to).collect(),
+        };
+        let peer = (shared.cluster.peers.get_mut(*relay)).expect("it is reachable");
+        let replica = &shared.groups.replicas[*slot as usize];
+        shared.metrics.counts.messages_out += 1;
+        pack_message(peer, replica, &label.encode(), message, now);
+    }
+}
+
+/// Returns the relay for a message and the index of the message's first entry, or `None` if the
+/// message must be sent directly.
+fn relay_for(
+    shared: &Shared<impl StateMachine>,
+    to: NodeId,
+    slot: u32,
+    message: &Message,
+) -> Option<(NodeId, Index)> {
+    let (setup, cluster) = (&shared.setup, &shared.cluster);
+    let relays = &cluster.balance.distances.relays;
+    let (relay, replica) = (relays.get(&to)?, &shared.groups.replicas[slot as usize]);
+    let Body::Append(append) = &message.body else {
+        return None;
+    };
+    let first = replica.window.get(*append.entries()?.start())?.index;
+    let member = replica.raft.peers().find(|member| member.node == to)?;
+    let is_up = |node| cluster.peers.get(node).is_some_and(Peer::is_reachable);
+    let is_elsewhere = |node| node == setup.node || is_up(node) && relays.get(&node) != Some(relay);
+    let is_relayed = member.flow == Flow::Replicate
+        && !member.damaged
+        && !append.repaired
+        && is_up(*relay)
+        && cluster.permits_peer(&replica.machine, *relay)
+        && replica.raft.membership().is_commit_quorum(is_elsewhere);
+    is_relayed.then_some((*relay, first))
+}
+
+/// Forwards a relayed packet, whose entries are in `turn.stash`, to its receivers if it came
+/// directly from the leader.
+pub(crate) fn forward(
+    shared: &mut Shared<impl StateMachine>,
+    from: NodeId,
+    slot: u32,
+    received: &GroupMessage,
+    label: &Label,
+    now: Time,
+) {
+    let (entries, machine) = (
+        shared.turn.stash.make_contiguous(),
+        &shared.groups.replicas[slot as usize].machine,
+    );
+    let mut receivers = label.receivers.clone();
+    receivers.retain(|node| shared.cluster.permits_peer(machine, *node));
+    for peer in shared.cluster.peers.iter_mut() {
+        if from == label.leader && receivers.contains(&peer.node) && peer.connection.is_some() {
+            push_packet(
+                peer,
+                GroupId(received.group),
+                &received.message,
+                entries,
+                now,
+            );
+        }
+    }
+}

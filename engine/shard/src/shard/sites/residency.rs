@@ -1,0 +1,313 @@
+//! Keeps a group's data from the nodes that its state machine's residency forbids.
+//!
+//! - No entry, snapshot or file is sent or relayed to such a node, however it came to be there.
+//! - Receiving is never refused, so that a node with outdated rules can learn the new ones.
+//! - A node that finds itself at a forbidden place hands its groups over, and takes no writes for them.
+
+use std::net::IpAddr;
+
+use bytes::Bytes;
+use net::transport::{ConnectionId, Outgoing, Transport};
+use raft::effects::Role;
+use raft::ids::{NodeId, Time};
+use raft::levels::RULES_LEVEL;
+use raft::message::{Body, Message};
+use raft::state_machine::StateMachine;
+
+use crate::group::Groups;
+use crate::group::replica::Replica;
+use crate::metrics::kinds;
+use crate::metrics::report::Trouble;
+use crate::peers::cluster::Cluster;
+use crate::peers::inquiry;
+use crate::peers::placement::{Placement, SITE_BYTES_MAX};
+use crate::peers::question::SITE;
+use crate::setup::Setup;
+use crate::shard::shared::Shared;
+use crate::shard::sites::Sites;
+use crate::turn::decide;
+
+const MOVE_NODE: &str = "start the node at a permitted site with its `location` and keys, replace it with \
+    `quorate members`, or put a version of the rules that permits it";
+const CHANGE_STORE: &str = "restart the node with a --cold that the rules list under `stores`, or put a \
+    version that lists this one";
+const ADD_KEYS: &str =
+    "restart the node with --keys, or put a version of the rules without `encrypted`";
+const ADD_SITES: &str = "bring back the nodes of another site, or add one there with `quorate members`; \
+    each node's `location` names its site";
+
+impl Sites {
+    /// Forgets what a peer has told on an earlier connection, because it may have moved since.
+    pub(crate) fn locate_peer(
+        &mut self,
+        cluster: &mut Cluster,
+        transport: &dyn Transport,
+        connection: ConnectionId,
+        node: NodeId,
+    ) {
+        let listed = || Some(cluster.directory.address(node, 0)?.ip());
+        let address = transport.remote_address(connection).or_else(listed);
+        let known = &mut cluster.placements;
+        known.sites.remove(&node);
+        self.informed.remove(&node);
+        known.addresses.remove(&node);
+        known
+            .addresses
+            .extend(address.map(|address| (node, address)));
+    }
+
+    /// Records the site that a peer has told. Returns false if the frame is malformed.
+    pub(crate) fn heard_site(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        node: NodeId,
+        site: &[u8],
+        now: Time,
+    ) -> bool {
+        let Some(site) = str::from_utf8(site)
+            .ok()
+            .filter(|site| site.len() <= SITE_BYTES_MAX)
+        else {
+            return false;
+        };
+        shared
+            .cluster
+            .placements
+            .sites
+            .insert(node, site.to_owned());
+        self.resume_permitted(shared, now);
+        true
+    }
+
+    /// Returns true if a message must not be sent, because it would bring the group's data to a
+    /// forbidden node.
+    #[inline]
+    pub(crate) fn withholds(
+        &mut self,
+        shared: &Shared<impl StateMachine>,
+        to: NodeId,
+        slot: u32,
+        message: &Message,
+        now: Time,
+    ) -> bool {
+        let is_withheld = matches!(message.body, Body::Append(_) | Body::Snapshot { .. })
+            && !shared
+                .cluster
+                .permits_peer(&shared.groups.replicas[slot as usize].machine, to);
+        if is_withheld {
+            self.withheld.entry((to, slot)).or_insert(now);
+        }
+        is_withheld
+    }
+
+    /// Restarts the replication to the peers that have become permitted, and forgets those that no
+    /// longer need any from this node.
+    fn resume_permitted(&mut self, shared: &mut Shared<impl StateMachine>, now: Time) {
+        for (node, slot) in Vec::from_iter(self.withheld.keys().copied()) {
+            let replica = &mut shared.groups.replicas[slot as usize];
+            let is_follower = replica.raft.role() == Role::Leader
+                && replica.raft.peers().any(|one| one.node == node);
+            if !is_follower || shared.cluster.permits_peer(&replica.machine, node) {
+                self.withheld.remove(&(node, slot));
+                if is_follower {
+                    replica.raft.peer_reset(node, now);
+                    decide::carry(replica, slot, &mut shared.turn, now);
+                }
+            }
+        }
+    }
+
+    /// Tells new peers this node's site, and acts on changes of the residency. Call it at every heartbeat.
+    pub(crate) fn tend(
+        &mut self,
+        shared: &mut Shared<impl StateMachine>,
+        transport: &mut dyn Transport,
+        now: Time,
+    ) {
+        let mut machines = shared
+            .groups
+            .replicas
+            .iter()
+            .map(|replica| &replica.machine);
+        // Only rules ask where a node is, but a node with a new disk does not know whether there are any.
+        if !shared.cluster.placements.own.site.is_empty()
+            || machines.any(|one| one.residency().is_some())
+        {
+            self.tell_site(&shared.cluster, transport);
+        }
+        self.resume_permitted(shared, now);
+        self.leave_forbidden_groups(shared, now);
+    }
+
+    fn tell_site(&mut self, cluster: &Cluster, transport: &mut dyn Transport) {
+        // Older versions expect no bulk in a request.
+        let peers = cluster.peers.iter();
+        for peer in peers.filter(|peer| peer.level >= RULES_LEVEL) {
+            if let Some(connection) = peer.connection
+                && !self.informed.contains(&peer.node)
+            {
+                let site = Bytes::from(cluster.placements.own.site.clone());
+                let frame = Outgoing {
+                    bulk_crc: crc32fast::hash(&site),
+                    bulk: Vec::from_iter((!site.is_empty()).then_some(site)),
+                    ..inquiry::ask(SITE, 0, 0)
+                };
+                if transport.send(connection, frame).is_ok() {
+                    self.informed.insert(peer.node);
+                }
+            }
+        }
+    }
+
+    fn leave_forbidden_groups(&mut self, shared: &mut Shared<impl StateMachine>, now: Time) {
+        self.outside.clear();
+        for slot in 0..shared.groups.replicas.len() {
+            if !is_outside(shared, &shared.groups.replicas[slot]) {
+                continue;
+            }
+            self.outside.insert(slot as u32);
+            if let Some(successor) = permitted_successor(shared, &shared.groups.replicas[slot]) {
+                let replica = &mut shared.groups.replicas[slot];
+                // A transfer that Raft refuses is tried again at the next heartbeat.
+                let _ = replica.raft.transfer(successor, now);
+                decide::carry(replica, slot as u32, &mut shared.turn, now);
+            }
+        }
+    }
+
+    /// Returns one trouble for each forbidden node or store, and one if answers wait for sites.
+    pub(crate) fn residency_troubles(
+        &self,
+        setup: &Setup,
+        groups: &Groups<impl StateMachine>,
+        cluster: &Cluster,
+        now: Time,
+    ) -> Vec<Trouble> {
+        let (known, replicas) = (&cluster.placements, &groups.replicas);
+        let trouble = |what, text, what_to_do| Trouble {
+            what,
+            is_failure: true,
+            group: None,
+            since_ns: None,
+            text,
+            what_to_do,
+        };
+        let is_lasting = |since: &Time| now.since(*since) > setup.patience();
+        let peers = self.withheld.iter().filter(|(_, since)| is_lasting(since));
+        let mut nodes = Vec::from_iter(peers.map(|((node, _), _)| *node));
+        nodes.dedup();
+        nodes.retain(|node| cluster.peers.get(*node).is_some_and(|peer| peer.alive));
+        nodes.extend(self.outside.first().map(|_| setup.node));
+        let mut found = Vec::from_iter(nodes.into_iter().map(|node| {
+            let site = known.site_of(setup.node, node).unwrap_or_default();
+            let text = format!(
+                "node {} receives no data, because the rules forbid its site {site:?} or its address, or demand keys that it lacks",
+                node.0
+            );
+            trouble(kinds::OUTSIDE_RESIDENCY, text, MOVE_NODE)
+        }));
+        if replicas
+            .iter()
+            .any(|one| !cluster.permits_store(&one.machine))
+        {
+            let text = "the rules do not list this node's object store, so it uploads nothing and makes no backup";
+            found.push(trouble(
+                kinds::OUTSIDE_RESIDENCY,
+                text.to_owned(),
+                CHANGE_STORE,
+            ));
+        }
+        let mut residencies = replicas.iter().filter_map(|one| one.machine.residency());
+        let lacks_keys = !cluster.encryption.own.of_disk && self.outside.is_empty();
+        if lacks_keys && residencies.any(|one| one.demands_keys()) {
+            let text = "the rules demand encrypted disks, and this node has no keys";
+            found.push(trouble(kinds::OUTSIDE_RESIDENCY, text.to_owned(), ADD_KEYS));
+        }
+        found.extend(replicas.iter().find_map(|replica| {
+            let demanded = replica.machine.residency()?.sites_max();
+            let is_settled = replica.raft.role() == Role::Leader && is_lasting(&replica.led_since);
+            let live = replica.raft.peers().filter(|peer| peer.live && !peer.damaged);
+            let sites = is_settled.then(|| known.count_sites(setup.node, live.map(|peer| peer.node)))?;
+            let text = || format!("a rule demands copies at {demanded} sites and {sites} are alive, so the payments that it matches wait");
+            (sites < demanded.into()).then(|| trouble(kinds::COPIES_WAIT, text(), ADD_SITES))
+        }));
+        found
+    }
+}
+
+fn own_address(shared: &Shared<impl StateMachine>) -> Option<IpAddr> {
+    Some(shared.cluster.directory.address(shared.setup.node, 0)?.ip())
+}
+
+pub(crate) fn placement(shared: &Shared<impl StateMachine>) -> Placement {
+    Placement {
+        has_keys: shared.cluster.encryption.own.of_disk,
+        address: own_address(shared),
+        withholds_uploads: (shared.groups.replicas.iter())
+            .any(|replica| !shared.cluster.may_upload(&replica.machine)),
+        ..shared.cluster.placements.own.clone()
+    }
+}
+
+/// Returns whether a group's residency forbids this node itself.
+pub(super) fn is_outside<M: StateMachine>(shared: &Shared<M>, replica: &Replica<M>) -> bool {
+    replica.machine.residency().is_some_and(|residency| {
+        let (own, encryption) = (
+            &shared.cluster.placements.own,
+            &shared.cluster.encryption.own,
+        );
+        !residency.permits_node(&own.site, own_address(shared), encryption.of_disk)
+    })
+}
+
+/// Returns a live voter at a permitted place, if this node leads the group and there is one.
+fn permitted_successor<M: StateMachine>(
+    shared: &Shared<M>,
+    replica: &Replica<M>,
+) -> Option<NodeId> {
+    let (raft, own) = (&replica.raft, shared.setup.node);
+    let peers = raft
+        .peers()
+        .filter(|peer| peer.live && raft.role() == Role::Leader);
+    let mut voters = peers
+        .map(|peer| peer.node)
+        .filter(|node| raft.membership().is_voter(*node));
+    voters.find(|node| *node != own && shared.cluster.permits_peer(&replica.machine, *node))
+}
+
+/// Returns whether this node must take no request for a group, because it is about to hand it over.
+/// If all live voters are known to be forbidden it goes on, because it could otherwise never be given
+/// other rules.
+pub(crate) fn is_handing_over(shared: &Shared<impl StateMachine>, slot: usize) -> bool {
+    let (replica, cluster) = (&shared.groups.replicas[slot], &shared.cluster);
+    let may_be_permitted = |node| {
+        !cluster.placements.sites.contains_key(&node)
+            || cluster.permits_peer(&replica.machine, node)
+    };
+    let voters = cluster.peers.iter().filter(|peer| peer.alive);
+    let mut voters = voters.filter(|peer| replica.raft.membership().is_voter(peer.node));
+    replica.raft.role() == Role::Leader
+        && is_outside(shared, replica)
+        && voters.any(|peer| may_be_permitted(peer.node))
+}
+
+/// Returns whether this node hears fewer sites than a rule demands copies at. As a leader, it could not
+/// answer the payments that the rule matches.
+pub(crate) fn lacks_sites(shared: &Shared<impl StateMachine>) -> bool {
+    let (own, known) = (shared.setup.node, &shared.cluster.placements);
+    if known.own.site.is_empty() {
+        return false;
+    }
+    let rules = shared
+        .groups
+        .replicas
+        .iter()
+        .filter_map(|one| one.machine.residency());
+    let heard = shared.cluster.peers.iter().filter(|peer| peer.is_up());
+    rules
+        .map(|rules| rules.sites_max())
+        .max()
+        .is_some_and(|demanded| {
+            known.count_sites(own, heard.map(|peer| peer.node).chain([own])) < demanded.into()
+        })
+}

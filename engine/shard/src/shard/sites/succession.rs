@@ -1,0 +1,69 @@
+//! Ranks the followers of a group as its leader's successors, which decides who campaigns first.
+//!
+//! Each follower computes the order from facts that all of them share, so no message is needed. If their
+//! views differ, two may campaign together, which costs time but never safety.
+
+use raft::ids::{NodeId, Time};
+use raft::state_machine::StateMachine;
+
+use crate::metrics::health::lacks_links;
+use crate::shard::shared::Shared;
+use crate::shard::sites::residency;
+use crate::turn::decide;
+
+/// Starts the short election timers of the groups whose leader's connection has closed.
+pub(crate) fn lose_leader(shared: &mut Shared<impl StateMachine>, node: NodeId, now: Time) {
+    for slot in 0..shared.groups.replicas.len() {
+        if shared.groups.replicas[slot].raft.leader() == Some(node) {
+            rank_as_successor(shared, slot);
+            let replica = &mut shared.groups.replicas[slot];
+            replica.raft.peer_closed(node, now);
+            decide::carry(replica, slot as u32, &mut shared.turn, now);
+        }
+    }
+}
+
+/// Sets this node's rank in a group that another node leads. Call it before the group's election timer
+/// is set.
+///
+/// The followers exchange their places in the order of preference. Those that are fit to lead come first,
+/// and among them those at another site than the leader's, which may be failing as a whole.
+pub(crate) fn rank_as_successor(shared: &mut Shared<impl StateMachine>, slot: usize) {
+    let (own, replica) = (shared.setup.node, &shared.groups.replicas[slot]);
+    let Some(leader) = replica.raft.leader().filter(|leader| *leader != own) else {
+        return;
+    };
+    let (peers, placements) = (&shared.cluster.peers, &shared.cluster.placements);
+    let others = peers.iter().count();
+    let is_fit = |node: NodeId| match peers.get(node) {
+        None => {
+            !residency::is_outside(shared, replica)
+                && !lacks_links(shared.metrics.health.fitness(), others)
+        }
+        Some(peer) => {
+            peer.is_up()
+                && shared.cluster.permits_peer(&replica.machine, node)
+                && !lacks_links(peer.fitness, others)
+        }
+    };
+    let site = |node| placements.named_site_of(own, node);
+    let is_beside_leader = |node| site(node).is_some() && site(node) == site(leader);
+    let setup = &shared.setup;
+    let preferred = (0..).zip(setup.by_rank(replica.group).take(setup.founders));
+    let (ranks, mut followers): (Vec<u32>, Vec<NodeId>) =
+        preferred.filter(|(_, node)| *node != leader).unzip();
+    followers.sort_by_key(|node| (!is_fit(*node), is_beside_leader(*node)));
+    if let Some(place) = followers.iter().position(|node| *node == own) {
+        // Rank 0 would campaign while the others still give the leader its grace.
+        let has_grace = shared.cluster.liveness.grace(leader).as_leader > 0
+            && peers
+                .get(leader)
+                .is_some_and(|peer| peer.connection.is_some());
+        let rank = if has_grace {
+            place as u32 + 1
+        } else {
+            ranks[place]
+        };
+        shared.groups.replicas[slot].raft.set_rank(rank);
+    }
+}

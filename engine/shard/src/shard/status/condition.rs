@@ -1,0 +1,110 @@
+//! Checks with every heartbeat whether a problem has begun or ended.
+
+use net::transport::Transport;
+use raft::ids::Time;
+use raft::state_machine::StateMachine;
+use wal::{Device, Shortage};
+
+use crate::group::replica::Replica;
+use crate::history::offload::StoreCounts;
+use crate::io::Io;
+use crate::limits;
+use crate::metrics::condition::SpaceLeft;
+use crate::metrics::notice::Notice;
+use crate::mutants::{Mutant, is_planted};
+use crate::setup::Setup;
+use crate::shard::background::Background;
+use crate::shard::shared::Shared;
+use crate::snapshot::Snapshots;
+
+/// The number of replicas that one heartbeat checks for stalls.
+const STALL_CHECKS_MAX: usize = 256;
+/// The minimum time without progress after which a stall is reported, in nanoseconds. Three
+/// election timeouts are used if they take longer.
+const STALL_NS_MIN: u64 = 3_000_000_000;
+
+/// Checks the log's space, the disk and the object store, and reports the changes since the last
+/// heartbeat as notices.
+pub(crate) fn check_storage(
+    shared: &mut Shared<impl StateMachine>,
+    io: &Io<impl Device, impl Transport>,
+    background: &Background,
+    is_full: bool,
+    now: Time,
+) {
+    let room = match (background.history.is_cut_off(io, &shared.setup), is_full) {
+        (true, _) => SpaceLeft::HeldUp,
+        (false, true) => SpaceLeft::Full,
+        (false, false) => SpaceLeft::Enough,
+    };
+    if room != shared.metrics.condition.room {
+        shared.metrics.condition.room = room;
+        shared.metrics.condition.room_since = now;
+        match room {
+            SpaceLeft::Enough => shared.turn.notices.tell(Notice::LogHasRoom),
+            // The process lacks a resource, which is reported as its own trouble. The notice
+            // would wrongly blame the disk.
+            SpaceLeft::Full if shortage(io.wal.shortage(), &background.snapshots).is_some() => {}
+            SpaceLeft::Full => shared.turn.notices.tell(Notice::LogFull),
+            SpaceLeft::HeldUp => shared.turn.notices.tell(Notice::StoreHoldsUp),
+        }
+    }
+    let (appended, durable) = (io.wal.appended(), io.wal.durable());
+    if let Some(notice) = shared.metrics.condition.disk(appended, durable, now) {
+        shared.turn.notices.tell(notice);
+    }
+    if now.since(shared.metrics.condition.store.looked_at) >= limits::TEND_NS
+        && let Some(store) = background.history.offloading.store()
+    {
+        let error_at = store.trouble().map_or(0, |(second, _)| second);
+        let health = &mut shared.metrics.condition.store;
+        if let Some(notice) = health.look(error_at, achieved(&store.counts()), now) {
+            shared.turn.notices.tell(notice);
+        }
+    }
+}
+
+/// Checks the next batch of replicas for stalls.
+pub(crate) fn check_stalls(shared: &mut Shared<impl StateMachine>, now: Time) {
+    let (replicas, condition) = (&mut shared.groups.replicas, &mut shared.metrics.condition);
+    let from = condition.stall_cursor;
+    let end = replicas.len().min(from + STALL_CHECKS_MAX);
+    condition.stall_cursor = if end == replicas.len() { 0 } else { end };
+    for replica in &mut replicas[from..end] {
+        let can_write = match replica.raft.leader() {
+            None => false,
+            Some(leader) if leader == shared.setup.node => condition.room == SpaceLeft::Enough,
+            Some(leader) => {
+                (shared.cluster.peers.get(leader)).is_some_and(|peer| peer.alive && !peer.is_full)
+            }
+        };
+        let has_work = replica.raft.last_index() > replica.applied
+            || !replica.waiting.is_empty()
+            || !replica.recalls.is_empty();
+        (replica.stall).check(replica.applied, has_work, can_write, now);
+    }
+}
+
+/// Returns since when a replica has made no progress, if an election cannot explain that.
+pub(super) fn stalled_since<M: StateMachine>(
+    setup: &Setup,
+    replica: &Replica<M>,
+    now: Time,
+) -> Option<Time> {
+    let limit = STALL_NS_MIN.max(3 * setup.election_timeout);
+    (replica.stall.since(replica.applied, limit, now))
+        .filter(|_| !is_planted(Mutant::StallUnnoticed))
+}
+
+/// Returns a number that grows with every successful operation of the object store.
+const fn achieved(counts: &StoreCounts) -> u64 {
+    let bytes = counts.uploaded_bytes + counts.downloaded_bytes;
+    bytes + counts.chores + counts.swept_objects
+}
+
+/// Returns the resource whose lack keeps this core from writing its log or its other files.
+pub(super) fn shortage(of_log: Option<Shortage>, snapshots: &Snapshots) -> Option<Shortage> {
+    let lasting = snapshots.maintenance.shortages.lasting;
+    let of_archive = lasting.filter(|lasting| lasting.holds_up);
+    of_log.or(of_archive.map(|lasting| lasting.shortage))
+}

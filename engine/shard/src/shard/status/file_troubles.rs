@@ -1,0 +1,144 @@
+//! The troubles of a core that cannot open files for lack of a resource, cannot load a snapshot
+//! for lack of a chapter, or cannot find old history.
+
+use raft::ids::Time;
+use raft::state_machine::StateMachine;
+use wal::Shortage;
+
+use crate::group::manifest::chapter_name;
+use crate::group::replica::Replica;
+use crate::limits;
+use crate::metrics::condition::SpaceLeft;
+use crate::metrics::kinds;
+use crate::metrics::report::Trouble;
+use crate::shard::status::{ShardView, condition};
+use crate::snapshot::old_history;
+
+const FETCH_CHAPTER: &str = "start all nodes of the cluster: the chapter is fetched from any that has it. \
+    If none has, stop this node and put the file back from a backup";
+
+const FIND_HISTORY: &str = "start all nodes of the cluster with their usual --cold and keys. If the cluster has a \
+    new object store, or was restored in place, name the earlier store in --cold-previous. Otherwise put the \
+    object back from a replica of the bucket. If it is gone for good, run `quorate cold accept-loss`";
+
+const AWAIT_HISTORY: &str =
+    "wait, and keep the other nodes and any store in --cold-previous until this has ended";
+
+const CONFIRM_HISTORY: &str = "keep every earlier store until this has ended. If it lasts, give all nodes the same \
+    --cold and its keys, name the earlier store in --cold-previous, and read the store's last error";
+
+const REPAIR_STORE: &str = "keep all nodes and their disks, and read the store's last error: the nodes upload the \
+    files again as soon as the store takes them";
+
+/// Returns the troubles of a group whose old history is not where it should be.
+fn history_troubles<M: StateMachine>(replica: &Replica<M>) -> Vec<Trouble> {
+    let Some(report) = replica.machine.old_history().map(|old| old.report()) else {
+        return Vec::new();
+    };
+    let (group, mut found) = (replica.group.0, Vec::new());
+    let mut add = |what, text: &str, what_to_do| {
+        found.push(Trouble {
+            what,
+            is_failure: true,
+            group: Some(group),
+            since_ns: None,
+            text: format!("group {group}: {text}"),
+            what_to_do,
+        });
+    };
+    if let Some(name) = report.lost_file.map(|file| chapter_name(group, file)) {
+        let mut text = format!("no node and no store that answers has {name}");
+        if report.rows_lost > 0 {
+            text += &format!(", and {} rows cannot be read", report.rows_lost);
+        }
+        add(kinds::HISTORY_MISSING, &text, FIND_HISTORY);
+    }
+    if old_history::lacks_rows(replica) {
+        let text = "some old history is neither on this disk nor in the object store";
+        add(kinds::HISTORY_INCOMPLETE, text, AWAIT_HISTORY);
+    } else if report.is_unconfirmed && report.lost_file.is_none() {
+        let text = "some old history is not on this disk, and the store in --cold has not shown it";
+        add(kinds::HISTORY_UNCONFIRMED, text, CONFIRM_HISTORY);
+    }
+    if let files @ 1.. = report.files_unrepaired {
+        let text = format!("the object store has lost {files} file(s) of the old history");
+        add(kinds::STORE_DAMAGED, &text, REPAIR_STORE);
+    }
+    found
+}
+
+impl<M: StateMachine> ShardView<'_, M> {
+    /// Adds the troubles with files to `found`. If the log is reported as full although the node
+    /// lacks descriptors, memory or permissions, that report is rewritten to name the true cause.
+    pub(super) fn add_file_troubles(
+        &self,
+        found: &mut Vec<Trouble>,
+        replicas: &[Replica<M>],
+        since: &impl Fn(Time) -> Option<u64>,
+    ) {
+        let is_full = self.metrics.condition.room == SpaceLeft::Full;
+        if let Some(shortage) =
+            condition::shortage(self.log_shortage, self.snapshots).filter(|_| is_full)
+            && let Some(full) = found.iter_mut().find(|one| one.what == kinds::LOG_FULL)
+        {
+            full.text = format!("the log is full and writes are refused, because {shortage}");
+            full.what_to_do = remedy(shortage);
+        }
+        let files_fail = |file: String, shortage, is_failure, since_ns| Trouble {
+            what: kinds::FILES_FAIL,
+            is_failure,
+            group: None,
+            since_ns,
+            text: format!("{file} cannot be opened: {shortage}"),
+            what_to_do: remedy(shortage),
+        };
+        if let Some(shortage) = self.log_shortage {
+            let file = "the next segment of the log".to_owned();
+            found.push(files_fail(file, shortage, true, None));
+        } else if let Some(one) = self.snapshots.maintenance.shortages.lasting {
+            let (file, since_ns) = (one.name.to_string(), since(one.since));
+            found.push(files_fail(file, one.shortage, one.holds_up, since_ns));
+        }
+        found.extend(
+            replicas
+                .iter()
+                .flat_map(history_troubles)
+                .take(limits::TROUBLES_MAX.saturating_sub(found.len())),
+        );
+        let incomplete = replicas.iter().filter(|one| one.files.lacks_chapters());
+        let room = limits::TROUBLES_MAX.saturating_sub(found.len());
+        found.extend(incomplete.take(room).map(|replica| Trouble {
+            what: kinds::REPLICA_DAMAGED,
+            is_failure: true,
+            group: Some(replica.group.0),
+            since_ns: since(replica.damaged_since),
+            text: lacking(replica),
+            what_to_do: FETCH_CHAPTER,
+        }));
+    }
+}
+
+fn lacking<M>(replica: &Replica<M>) -> String {
+    let (group, files) = (replica.group, &replica.files);
+    let manifest = files.manifest.as_ref();
+    match manifest.and_then(|manifest| files.missing(manifest).next()) {
+        Some((name, _)) => {
+            format!("group {group}: {name} is damaged, and this replica serves nothing without it")
+        }
+        None => format!("group {group}: this replica serves nothing until its state is loaded"),
+    }
+}
+
+fn remedy(shortage: Shortage) -> &'static str {
+    match shortage {
+        Shortage::Descriptors => {
+            "raise the limit of open files: prlimit --pid PID --nofile=1048576, and LimitNOFILE in the unit; the node tries again by itself"
+        }
+        Shortage::Rights => {
+            "give the data folder and all its files to the node's user: chown -R USER FOLDER; the node tries again by itself"
+        }
+        _ => {
+            "run `sysctl -w vm.max_map_count=16777216`, and check the limit of the address space (ulimit -v); the node tries again by itself"
+        }
+    }
+}

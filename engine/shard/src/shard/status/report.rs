@@ -1,0 +1,156 @@
+//! Refreshes a core's report, which the driver does between two turns.
+//!
+//! A report changes nothing in the shard, and its cost is bounded however many groups there are.
+
+use raft::config::Damage;
+use raft::ids::{NodeId, Time};
+use raft::state_machine::StateMachine;
+
+use crate::group::replica::Replica;
+use crate::limits;
+use crate::metrics::condition::SpaceLeft;
+use crate::metrics::places::Places;
+use crate::metrics::report::{CoreReport, GroupReport, PeerReport, TABLES_MAX};
+use crate::shard::status::{ShardView, condition, troubles};
+
+/// The maximum number of groups that one refresh of the report covers.
+const SHARE: usize = 256;
+
+impl<M: StateMachine> ShardView<'_, M> {
+    /// Refreshes a report that this shard has filled before, or fills an empty one.
+    pub(crate) fn refresh(&self, report: &mut CoreReport, now: Time, wall: u64) {
+        let (replies, network) = (self.turn.replies.counts, self.transport.counters());
+
+        report.heartbeats += 1;
+        report.heartbeat_ns = self.setup.heartbeat_interval;
+        report.counts = self.metrics.counts;
+        report.maintenance = self.metrics.maintenance;
+        report.replies = [replies.answered, replies.busy, replies.refused];
+        report.waiting = self.turn.waiting.requests as u64;
+        report.stages = *self.metrics.watch.buckets();
+        report.log = self.log_stats;
+        report.log_bytes = self.log_bytes;
+        report.connections =
+            (network.peers_opened + network.clients_opened).saturating_sub(network.closed);
+        report.connections_refused = network.refused.iter().sum::<u64>() + network.insecure;
+        // A lack of resources is reported as its own trouble, so it does not count as failing
+        // files.
+        let shortage = self.snapshots.maintenance.shortages.lasting;
+        report.files_fail = self.metrics.space.has_failed && shortage.is_none();
+        report.fetching = self.snapshots.fetches.len() as u64;
+        if let Some(store) = self.history.offloading.store() {
+            let did = store.counts();
+            report.store = [
+                did.requests,
+                did.failed,
+                did.uploaded_bytes,
+                did.downloaded_bytes,
+            ];
+        }
+        report.ahead_ns = self.cluster.time.lead;
+        report.peers.clear();
+        report.peers.extend(self.cluster.peers.iter().map(|peer| {
+            let rank = self.setup.nodes.iter().position(|node| *node == peer.node);
+            PeerReport {
+                node: peer.node.0,
+                address: rank.and_then(|rank| self.cluster.addresses.get(rank).copied()),
+                is_up: peer.is_up(),
+                distance: self.cluster.time.distance(peer.node, now, wall),
+                waiting_bytes: peer.outbox_bytes() as u64,
+            }
+        }));
+        self.report_share(report, now, wall);
+    }
+
+    /// Refreshes the reports and troubles of the next batch of groups, and the troubles of the core
+    /// itself.
+    fn report_share(&self, report: &mut CoreReport, now: Time, wall: u64) {
+        let replicas = &self.groups.replicas;
+        let from = if report.cursor < replicas.len() {
+            report.cursor
+        } else {
+            0
+        };
+        if from == 0 {
+            report.history = Places::of(replicas);
+        }
+        report.cursor = replicas.len().min(from + SHARE);
+        report.groups_total = replicas.len();
+        report
+            .groups
+            .reserve_exact(replicas.len().saturating_sub(report.groups.len()));
+        let known = report.groups.len().clamp(report.cursor, replicas.len());
+        report.groups.resize(known, GroupReport::default());
+        let share = &replicas[from..report.cursor];
+        for (replica, row) in share.iter().zip(&mut report.groups[from..]) {
+            let mut new = self.report_group(replica, row, now);
+            // A replica that is fetching a snapshot may not know its leader's commit index, so it
+            // cannot count as caught up yet.
+            new.has_caught_up &= row.has_caught_up || report.fetching == 0;
+            report.leader_changes += u64::from(row.term != 0 && row.term != new.term);
+            *row = new;
+        }
+        let is_kept = |group| {
+            share
+                .binary_search_by_key(&group, |replica| replica.group.0)
+                .is_err()
+        };
+        report
+            .troubles
+            .retain(|trouble| trouble.group.is_some_and(is_kept));
+        report
+            .troubles
+            .append(&mut troubles::troubles(self, share, now, wall).0);
+        report
+            .troubles
+            .sort_by_key(|trouble| (trouble.group.is_some(), !trouble.is_failure, trouble.group));
+        report.troubles.truncate(limits::TROUBLES_MAX);
+    }
+
+    fn report_group(&self, replica: &Replica<M>, before: &GroupReport, now: Time) -> GroupReport {
+        let (raft, own) = (&replica.raft, self.setup.node);
+        let is_damaged = raft.damage() != Damage::None;
+        let heard = |node: NodeId| self.cluster.peers.get(node).filter(|peer| peer.is_up());
+        let writes = |node| match node == own {
+            true => !is_damaged && self.metrics.condition.room == SpaceLeft::Enough,
+            false => heard(node).is_some_and(|peer| !peer.is_full),
+        };
+        let (members, quorum) = (raft.membership().members(), raft.membership().quorum());
+        let voters = members
+            .iter()
+            .filter(|member| member.votes_incoming() && writes(member.node));
+        let leader = raft
+            .leader()
+            .filter(|node| *node == own || heard(*node).is_some());
+        let mut tables = [None; TABLES_MAX];
+        let mut places = tables.iter_mut();
+        replica.machine.tables(&mut |table| {
+            if let Some(place) = places.next() {
+                *place = Some(table);
+            }
+        });
+        // Under load the commit index is always ahead of the applied index, so compare with the
+        // commit index of the previous report.
+        let is_current = before.leader.is_some() && replica.applied.0 >= before.commit;
+        GroupReport {
+            group: replica.group.0,
+            leader: leader.map(|node| node.0),
+            term: leader.map_or(before.term, |_| raft.term().0),
+            commit: raft.known_commit().0,
+            applied: replica.applied.0,
+            spare_voters: voters.count() as i32 - quorum.election().max(quorum.commit()) as i32,
+            is_damaged,
+            is_stalled: condition::stalled_since(self.setup, replica, now).is_some(),
+            has_caught_up: before.has_caught_up || (is_current && !is_damaged && !replica.is_void),
+            log_bytes: self.wal.group_bytes(replica.group.0),
+            files: replica
+                .machine
+                .old_history()
+                .map_or(replica.files.chapters.len() as u64, |old| {
+                    old.report().chapters_mapped
+                })
+                + replica.files.sealed.files().len() as u64,
+            tables,
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Rations the reports about a core, such as its status or its list of nodes.
+//!
+//! A report's work and size grow with the number of groups. So a turn makes only one, and the
+//! connections take turns. A request waits as a copy, so that it pins no receive buffer.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use net::inspect::InspectHead;
+use net::request::{RequestHead, Status};
+use net::transport::{ConnectionId, Frame, Transport};
+use raft::membership::MEMBERS_MAX;
+use raft::target::ADDRESS_BYTES_MAX;
+
+use crate::limits;
+use crate::operations::ORDER;
+use crate::turn::Turn;
+
+/// A size in bytes that no valid order reaches. Each node of a target has an address, and far fewer
+/// bytes of anything else.
+const ORDER_BYTES_MAX: usize = 2 * MEMBERS_MAX * 2 * ADDRESS_BYTES_MAX;
+
+/// A request for a report.
+pub(crate) enum ReportRequest {
+    Inspection(InspectHead),
+    /// A request with its body.
+    Request(RequestHead, Vec<u8>),
+}
+
+/// The requests for reports that wait on each connection.
+#[derive(Default)]
+pub(crate) struct ReportQueue {
+    waiting: BTreeMap<ConnectionId, VecDeque<ReportRequest>>,
+    /// The connection whose turn it is, or one before it.
+    next: u64,
+}
+
+impl ReportQueue {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// Queues a request. Returns false if its connection has too many waiting.
+    fn push(&mut self, connection: ConnectionId, asked: ReportRequest) -> bool {
+        let waiting = self.waiting.entry(connection).or_default();
+        let has_room = waiting.len() < limits::CONNECTION_REPORTS_MAX;
+        waiting.extend(has_room.then_some(asked));
+        has_room
+    }
+
+    /// Drops the requests of a connection that was closed.
+    pub(crate) fn closed(&mut self, connection: ConnectionId) {
+        self.waiting.remove(&connection);
+    }
+
+    pub(crate) fn pop(&mut self) -> Option<(ConnectionId, ReportRequest)> {
+        let later = self.waiting.range(ConnectionId(self.next)..).next();
+        let connection = *later.or_else(|| self.waiting.first_key_value())?.0;
+        self.next = connection.0.wrapping_add(1);
+        let waiting = self.waiting.get_mut(&connection)?;
+        let asked = waiting.pop_front()?;
+        if waiting.is_empty() {
+            self.waiting.remove(&connection);
+        }
+        Some((connection, asked))
+    }
+
+    /// Queues an inspection. Closes a connection on which too many requests wait. Returns false if
+    /// the frame is malformed.
+    pub(crate) fn asked_to_inspect(
+        &mut self,
+        turn: &mut Turn,
+        transport: &mut dyn Transport,
+        connection: ConnectionId,
+        frame: &Frame,
+    ) -> bool {
+        let Ok(head) = InspectHead::decode(&frame.head) else {
+            return false;
+        };
+        if !self.push(connection, ReportRequest::Inspection(head)) {
+            turn.replies.counts.deaf += 1;
+            transport.close(connection);
+        }
+        true
+    }
+
+    /// Queues or refuses a request for a report. Only an order's body means anything.
+    pub(crate) fn asked_for_report(
+        &mut self,
+        turn: &mut Turn,
+        connection: ConnectionId,
+        head: &RequestHead,
+        body: &[u8],
+    ) {
+        let body = if head.operation == ORDER { body } else { &[] };
+        if body.len() > ORDER_BYTES_MAX {
+            (turn.replies).refuse(connection, head, Status::Malformed, None);
+        } else if !self.push(connection, ReportRequest::Request(*head, body.to_vec())) {
+            (turn.replies).refuse(connection, head, Status::Busy, None);
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! The status of sealed segments and the object store.
+
+use raft::state_machine::StateMachine;
+use serde::Serialize;
+
+use crate::history::offload::StoreCounts;
+use crate::shard::status::ShardView;
+
+/// A node's object store counters and errors since it started. All of its cores report the same
+/// values.
+#[derive(Debug, Serialize)]
+pub(super) struct Store {
+    #[serde(flatten)]
+    counts: StoreCounts,
+    /// The store's last error. `last_error_at` is its time, in seconds since the Unix epoch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_error: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_error_at: Option<u64>,
+    /// The time since which the store has refused files, in seconds since the Unix epoch. `refusal`
+    /// is its last response. Both are absent while it accepts files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    refusing_since: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    refusal: Option<String>,
+    /// A text that is equal on all nodes that have the same store, once this node is sure of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    identity: Option<String>,
+}
+
+/// The totals of the sealed segments of a core's groups.
+#[derive(Debug, Serialize)]
+pub(super) struct Sealed {
+    files: u64,
+    bytes: u64,
+    /// The bytes of the sealed segments with entries that are not yet confirmed to be in the object
+    /// store.
+    local_only_bytes: u64,
+    /// The number of entries that the groups' logs confirm to be in the object store.
+    stored_entries: u64,
+}
+
+/// Returns the status of the object store, or `None` if no store is configured.
+pub(super) fn store<M: StateMachine>(shard: &ShardView<'_, M>) -> Option<Store> {
+    let store_client = shard.history.offloading.store()?;
+    let (at, error) = store_client.trouble().unzip();
+    let (since, refusal) = store_client.refusal().unzip();
+    Some(Store {
+        counts: store_client.counts(),
+        last_error: error.map(|error| error.to_string()),
+        last_error_at: at,
+        refusing_since: since,
+        refusal: refusal.map(|refusal| refusal.to_string()),
+        identity: (shard.history.offloading.standing.identity.as_deref()).map(str::to_owned),
+    })
+}
+
+pub(super) fn sealed<M: StateMachine>(shard: &ShardView<'_, M>) -> Sealed {
+    let mut sealed = Sealed {
+        files: 0,
+        bytes: 0,
+        local_only_bytes: 0,
+        stored_entries: 0,
+    };
+    for replica in &shard.groups.replicas {
+        let segments = &replica.files.sealed;
+        sealed.stored_entries += segments.stored().entries();
+        for file in segments.files() {
+            let is_stored = segments.stored().rest_of(file.first, file.last).is_none();
+            sealed.files += 1;
+            sealed.bytes += file.bytes;
+            sealed.local_only_bytes += if is_stored { 0 } else { file.bytes };
+        }
+    }
+    sealed
+}

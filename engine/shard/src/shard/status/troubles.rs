@@ -1,0 +1,298 @@
+//! Lists the current problems of a core, each with the time at which it began and its remedy.
+
+use net::transport::OwnAddress;
+use raft::config::Damage;
+use raft::effects::Role;
+use raft::ids::Time;
+use raft::state_machine::StateMachine;
+
+use crate::group::replica::Replica;
+use crate::limits;
+use crate::metrics::condition::SpaceLeft;
+use crate::metrics::incident::Incident;
+use crate::metrics::kinds;
+use crate::metrics::notice::{Notice, Severity};
+use crate::metrics::report::Trouble;
+use crate::peers::cluster_time::ClusterTime;
+use crate::peers::encryption::{DISK, OBJECTS};
+use crate::shard::disk_loss::comparison::can_compare;
+use crate::shard::status::{ShardView, condition};
+
+const FREE_SPACE: &str = "free disk space, or raise the log's limit: quorate start --log-max";
+const STORE_REMEDY: &str =
+    "read the store's last error; check its address, credentials, their rights, and free space";
+const LOOK_AT_DISK: &str =
+    "look for the device in the kernel's log (dmesg), and for other programs that use it";
+const SET_CLOCK: &str = "set the machine's clock: check the time server with timedatectl, and the offset with chronyc tracking";
+const AWAIT_CLOCKS: &str = "check the nodes' clocks with timedatectl, and set them if they are behind. If they are right, wait: \
+    timestamps never go back, so the ledger's time runs a tenth slower until the clocks have caught up";
+const LARGER_LIMITS: &str = "raise the limit while the cluster runs: quorate limits --accounts-max, --transfers-max or --pendings-max";
+const KEEP_PEERS: &str = "start all nodes of the cluster: they restore what is missing. If they all run and the group still has no leader, \
+    `quorate status` names the node to start with --accept-loss";
+const CHOOSE_HISTORY: &str = "to keep the group's history, stop this node, move its folder aside, and replace its disk. To keep this replica's history, \
+    do that with the other nodes, and start this one with --accept-loss";
+const FIND_STALL: &str = "look for hanging or full disks, and for nodes that lag or are damaged; if there are none, restart this node";
+const STOP_DUPLICATE: &str = "stop the process that is not meant to run. To try out copies, give each of them the addresses of all copies with --nodes";
+const NAME_ADDRESS: &str = "if the node has moved, give it and the other nodes its new address: quorate start --nodes ID=HOST:PORT. \
+    To try out copies, give each of them the addresses of all copies";
+const MAKE_ROOM_ASIDE: &str = "free disk space, or make set-aside in the data folder a link to a folder on another disk; the node tries again";
+const UPGRADE_PEER: &str = "upgrade that node to the version of this one, or stop it";
+const GIVE_KEYS: &str = "restart this node with the --keys or --cold-keys of its peers";
+const SHARE_KEYS: &str = "give all nodes the same key file or key service. If their files have different keys, \
+    put all of these keys into one file, and copy it to every node";
+
+/// Returns the troubles of the core and of these replicas, as many as fit on a page, and their
+/// total number.
+pub(crate) fn troubles<M: StateMachine>(
+    shard: &ShardView<'_, M>,
+    replicas: &[Replica<M>],
+    now: Time,
+    wall: u64,
+) -> (Vec<Trouble>, u64) {
+    let since = |at: Time| Some(wall.saturating_sub(now.since(at)));
+    let of = |what, notice: &Notice, since_ns, what_to_do| Trouble {
+        what,
+        is_failure: notice.severity() >= Severity::Error,
+        group: None,
+        since_ns,
+        text: notice.to_string(),
+        what_to_do,
+    };
+    let condition = &shard.metrics.condition;
+    let mut found = Vec::new();
+    let room_since = since(condition.room_since);
+    match condition.room {
+        SpaceLeft::Enough => {}
+        SpaceLeft::Full => found.push(of(
+            kinds::LOG_FULL,
+            &Notice::LogFull,
+            room_since,
+            FREE_SPACE,
+        )),
+        SpaceLeft::HeldUp => {
+            let notice = Notice::StoreHoldsUp;
+            found.push(of(kinds::LOG_FULL, &notice, room_since, STORE_REMEDY));
+        }
+    }
+    if let Some(at) = condition.stalls_since {
+        let notice = Notice::DiskStalls(now.since(at));
+        found.push(of(kinds::DISK_SLOW, &notice, since(at), LOOK_AT_DISK));
+    }
+    if let Some((at, by)) = shard.cluster.time.away() {
+        let notice = Notice::ClockWrong(by);
+        found.push(of(kinds::CLOCK_WRONG, &notice, since(at), SET_CLOCK));
+    }
+    found.extend(of_lead(&shard.cluster.time, &since));
+    found.extend(of_store(shard, &since));
+    shard.add_file_troubles(&mut found, replicas, &since);
+    found.extend(of_repairs(shard, &since));
+    found.extend(of_encryption(shard));
+    found.extend(
+        shard
+            .sites
+            .residency_troubles(shard.setup, shard.groups, shard.cluster, now),
+    );
+    let mut count = found.len() as u64;
+    for replica in replicas {
+        let own = of_replica(replica, now, &since).into_iter().flatten();
+        let own = own.map(|(what, notice, since_ns, fix)| of(what, &notice, since_ns, fix));
+        for trouble in own.chain(of_progress(shard, replica, now, &since)) {
+            count += 1;
+            if found.len() < limits::TROUBLES_MAX {
+                found.push(Trouble {
+                    group: Some(replica.group.0),
+                    is_failure: trouble.is_failure || trouble.what == kinds::TABLE_FULL,
+                    ..trouble
+                });
+            }
+        }
+    }
+    (found, count)
+}
+
+const fn failure(
+    what: &'static str,
+    text: String,
+    since_ns: Option<u64>,
+    what_to_do: &'static str,
+) -> Trouble {
+    Trouble {
+        what,
+        is_failure: true,
+        group: None,
+        since_ns,
+        text,
+        what_to_do,
+    }
+}
+
+/// Reports that the object store fails, or is not this cluster's.
+fn of_store<M: StateMachine>(
+    shard: &ShardView<'_, M>,
+    since: &impl Fn(Time) -> Option<u64>,
+) -> Option<Trouble> {
+    let offloading = &shard.history.offloading;
+    let (store, fault) = (offloading.store()?, offloading.standing.fault.clone());
+    // The store may refuse one group while it accepts the files of others.
+    let refusal = store.refusal();
+    let refused_since = (refusal.as_ref()).map(|it| it.0.saturating_mul(1_000_000_000));
+    let since_ns = refused_since.or(shard.metrics.condition.store.fails_since.and_then(since));
+    (since_ns.is_some() || fault.is_some()).then_some(())?;
+    let text = match fault.or_else(|| Some(refusal.or_else(|| store.trouble())?.1)) {
+        Some(error) => format!("{}: {error}", Notice::StoreFails),
+        None => Notice::StoreFails.to_string(),
+    };
+    Some(failure(kinds::STORE_FAILS, text, since_ns, STORE_REMEDY))
+}
+
+/// Returns the warnings about the differences between this node's encryption and its peers'.
+fn of_encryption<M>(shard: &ShardView<'_, M>) -> impl Iterator<Item = Trouble> {
+    let known = &shard.cluster.encryption;
+    let warning = |what, text, what_to_do| Trouble {
+        what,
+        is_failure: false,
+        group: None,
+        since_ns: None,
+        text,
+        what_to_do,
+    };
+    let lacking = known.stricter_peer(DISK | OBJECTS).map(|peer| {
+        let mut text = Incident::NotEncrypted { peer }.to_string();
+        if known.withholds_uploads() && shard.history.offloading.has_store() {
+            text += "; it uploads nothing, so its groups refuse writes once its log is full";
+        }
+        warning(kinds::KEYS_MISSING, text, GIVE_KEYS)
+    });
+    let differing = known.differing.first().map(|&peer| {
+        let text = Incident::KeysDiffer { peer }.to_string();
+        warning(kinds::KEYS_DIFFER, text, SHARE_KEYS)
+    });
+    lacking.into_iter().chain(differing)
+}
+
+/// Reports that the groups' time is ahead of the clocks.
+fn of_lead(time: &ClusterTime, since: &impl Fn(Time) -> Option<u64>) -> Option<Trouble> {
+    let since_ns = since(time.leads_since?);
+    let text = format!(
+        "the ledger's time is {} s ahead of the clocks: new transfers get timestamps in the future",
+        time.lead / 1_000_000_000
+    );
+    Some(Trouble {
+        is_failure: false,
+        ..failure(kinds::LEDGER_AHEAD, text, since_ns, AWAIT_CLOCKS)
+    })
+}
+
+/// Lists the troubles that follow from an operator's repairs, such as duplicate processes, copied
+/// folders and accepted losses.
+fn of_repairs<M: StateMachine>(
+    shard: &ShardView<'_, M>,
+    since: &impl Fn(Time) -> Option<u64>,
+) -> Vec<Trouble> {
+    let (admission, own) = (&shard.disk_loss.admission, shard.setup.node);
+    let own_address = shard.transport.own_address();
+    let mut found = Vec::new();
+    if admission.was_refused.is_some() || own_address == OwnAddress::Taken {
+        let text = format!("this process is refused, because another one runs as node {own}");
+        let since_ns = admission.was_refused.and_then(|one| since(one.first_at));
+        found.push(failure(kinds::NODE_TWICE, text, since_ns, STOP_DUPLICATE));
+    } else if own_address == OwnAddress::Unverified {
+        let text = format!(
+            "the data folder is a copy, and the address of node {own} does not lead to this process"
+        );
+        let since_ns = since(shard.metrics.condition.opened_at);
+        found.push(failure(kinds::COPY_ELSEWHERE, text, since_ns, NAME_ADDRESS));
+    }
+    for (node, refusals) in &admission.refused {
+        let from = refusals
+            .from
+            .map(|from| format!(" at {}", from.to_canonical()));
+        let from = from.unwrap_or_default();
+        let text = format!("a second process{from} runs as node {node}, and is refused");
+        found.push(Trouble {
+            is_failure: false,
+            ..failure(
+                kinds::NODE_TWICE,
+                text,
+                since(refusals.first_at),
+                STOP_DUPLICATE,
+            )
+        });
+    }
+    if let Some((_, reason)) = &shard.disk_loss.comparisons.failure {
+        let text = format!(
+            "an accepted loss waits, because the data that it discards cannot be set aside: {reason}"
+        );
+        found.push(failure(kinds::LOSS_WAITS, text, None, MAKE_ROOM_ASIDE));
+    }
+    found
+}
+
+/// Returns the reason why a replica makes no progress, unless that is damage or a missing leader.
+fn of_progress<M: StateMachine>(
+    shard: &ShardView<'_, M>,
+    replica: &Replica<M>,
+    now: Time,
+    since: &impl Fn(Time) -> Option<u64>,
+) -> Option<Trouble> {
+    let stalled_at = condition::stalled_since(shard.setup, replica, now)?;
+    let (group, commit) = (replica.group, replica.raft.commit());
+    let slot = *shard.groups.slots.get(&group)?;
+    if let Some(at) = shard.disk_loss.comparisons.diverged_at(slot) {
+        let text = Incident::Diverged { group, commit }.to_string();
+        return Some(failure(
+            kinds::REPLICA_DIVERGED,
+            text,
+            since(at),
+            CHOOSE_HISTORY,
+        ));
+    }
+    let mut peers = shard.cluster.peers.iter();
+    if shard.disk_loss.comparisons.is_accepting(slot)
+        && let Some(older) = peers.find(|peer| peer.is_up() && !can_compare(peer))
+    {
+        let text = format!(
+            "group {group}: an accepted loss waits, because the version on node {} cannot compare logs",
+            older.node
+        );
+        return Some(failure(kinds::LOSS_WAITS, text, None, UPGRADE_PEER));
+    }
+    // A full log also stalls writes, but is reported as a separate trouble.
+    let has_room = shard.metrics.condition.room == SpaceLeft::Enough;
+    (replica.raft.role() == Role::Leader && has_room).then(|| {
+        let text = format!("group {group}: this node leads, but writes do not succeed");
+        failure(kinds::WRITES_STALL, text, since(stalled_at), FIND_STALL)
+    })
+}
+
+type OfReplica = (&'static str, Notice, Option<u64>, &'static str);
+
+fn of_replica<M: StateMachine>(
+    replica: &Replica<M>,
+    now: Time,
+    since: &impl Fn(Time) -> Option<u64>,
+) -> [Option<OfReplica>; 2] {
+    let (group, lost) = (replica.group, replica.raft.damage());
+    let damaged = (lost != Damage::None).then(|| {
+        let notice = Notice::of_damage(replica);
+        (
+            kinds::REPLICA_DAMAGED,
+            notice,
+            since(replica.damaged_since),
+            KEEP_PEERS,
+        )
+    });
+    let refusing = replica.filling.refuses_since(now);
+    let refusing = refusing.and_then(|at| Some((replica.machine.fullest_table()?, at)));
+    let crowded = refusing.or(replica.crowded).map(|(table, at)| {
+        let notice = Notice::TableFills { group, table };
+        let is_full = refusing.is_some() || notice.severity() >= Severity::Error;
+        let what = if is_full {
+            kinds::TABLE_FULL
+        } else {
+            kinds::TABLE_FILLS
+        };
+        (what, notice, since(at), LARGER_LIMITS)
+    });
+    [damaged, crowded]
+}

@@ -1,0 +1,45 @@
+//! Lists the groups of a core that have unfinished transactions, so that a resolver outside the
+//! core can finish them.
+//!
+//! The request has the operation [`UNFINISHED`] and no body, and may be addressed to any group of
+//! the core. The reply has two u64 values for each listed group, which are its number and its
+//! current time. That time is the one of the group's timestamps, and may differ from this node's
+//! clock.
+
+use net::request::RequestHead;
+use net::transport::ConnectionId;
+use raft::ids::Time;
+use raft::state_machine::StateMachine;
+
+use crate::group::Groups;
+use crate::group::replica::Stamps;
+pub use crate::operations::UNFINISHED;
+use crate::turn::Turn;
+use crate::turn::reply::Position;
+
+pub(crate) fn answer(
+    groups: &mut Groups<impl StateMachine>,
+    turn: &mut Turn,
+    connection: ConnectionId,
+    head: &RequestHead,
+    slot: u32,
+    now: Time,
+    wall: u64,
+) {
+    let replicas = &mut groups.replicas;
+    let body = replicas
+        .iter_mut()
+        .filter(|one| one.machine.is_unfinished())
+        .flat_map(|one| [one.group.0, one.entry_time(now, wall)])
+        .flat_map(u64::to_le_bytes)
+        .collect();
+    let asked = &replicas[slot as usize];
+    let position = Position {
+        index: asked.applied,
+        term: asked.raft.term(),
+        leader: asked.raft.leader(),
+    };
+    let stamps = Stamps::without_entry(now, now);
+    (turn.replies).answer(connection, head, position, body, stamps);
+    turn.replies.count_last();
+}
