@@ -29,8 +29,8 @@ use raft::old_history::{OldHistory, Recall};
 use raft::residency::Residency;
 use raft::sender::Sender;
 use raft::state_machine::{
-    Admission, BackupMark, ChapterBytes, ChapterWork, Command, Handover, QueryCost, QueryProgress,
-    QuerySlice, Refusal, RestoreError, StateMachine, TableFill,
+    Admission, BackupMark, ChapterBytes, ChapterWork, Command, Handover, HeldCommands, QueryCost,
+    QueryProgress, QuerySlice, Refusal, RestoreError, StateMachine, TableFill,
 };
 use rows::widest;
 use zerocopy::{FromBytes, IntoBytes};
@@ -581,6 +581,29 @@ fn after(request: &Write<'_>, time: u64) -> u64 {
     time.max(after)
 }
 
+impl HeldCommands for Ledger {
+    fn note_held(&mut self, command: Command<'_>) {
+        let (books, events) = (&self.books, command.payload);
+        let first = match command.operation {
+            operation::CREATE_TRANSFERS => {
+                books.first_in_line(<[Transfer]>::ref_from_bytes(events).unwrap_or_default())
+            }
+            operation::CREATE_ACCOUNTS => {
+                books.first_account_in_line(<[Account]>::ref_from_bytes(events).unwrap_or_default())
+            }
+            operation::SET_CREDIT_LIMITS => {
+                let limits = <[CreditLimit]>::ref_from_bytes(events).unwrap_or_default();
+                let held = limits.iter().find(|event| books.holds_limit(event));
+                held.map(|event| (event.id.get(), event.account_id.get()))
+            }
+            _ => None,
+        };
+        if let Some(first) = first {
+            self.books.hold_write(first, self.times(command.time).first);
+        }
+    }
+}
+
 impl StateMachine for Ledger {
     raft::former_methods!();
 
@@ -652,25 +675,8 @@ impl StateMachine for Ledger {
         }
     }
 
-    fn note_held(&mut self, command: Command<'_>) {
-        let (books, events) = (&self.books, command.payload);
-        let first = match command.operation {
-            operation::CREATE_TRANSFERS => {
-                books.first_in_line(<[Transfer]>::ref_from_bytes(events).unwrap_or_default())
-            }
-            operation::CREATE_ACCOUNTS => {
-                books.first_account_in_line(<[Account]>::ref_from_bytes(events).unwrap_or_default())
-            }
-            operation::SET_CREDIT_LIMITS => {
-                let limits = <[CreditLimit]>::ref_from_bytes(events).unwrap_or_default();
-                let held = limits.iter().find(|event| books.holds_limit(event));
-                held.map(|event| (event.id.get(), event.account_id.get()))
-            }
-            _ => None,
-        };
-        if let Some(first) = first {
-            self.books.hold_write(first, self.times(command.time).first);
-        }
+    fn held_commands(&mut self) -> Option<&mut dyn HeldCommands> {
+        Some(self)
     }
 
     fn fullest_table(&self) -> Option<TableFill> {

@@ -24,13 +24,13 @@
 //! | [`message`], [`wire`] | messages and their encoding |
 //! | [`liveness`] | failure detection, with one table for all groups |
 //! | [`raft`], `mail`, `alarm`, `prefetch` | the replica, its outbox and timers, and cache prefetching |
+//! | `machine`, with [`state_machine`] | the interface of a state machine, which is not part of consensus |
 
 #![allow(
     deprecated,
     reason = "the deprecated features keep working for the programs that use them"
 )]
 
-pub mod caller;
 pub mod change;
 pub mod config;
 #[deprecated(
@@ -46,22 +46,17 @@ pub mod effects;
 pub mod freshness;
 pub mod ids;
 pub mod invariants;
-pub mod levels;
 pub mod liveness;
 pub mod membership;
 pub mod message;
 #[cfg(feature = "mutants")]
 pub mod mutants;
-pub mod old_history;
 pub mod progress;
 pub mod quorum;
 pub mod quorum_read;
 pub mod raft;
 pub mod rare;
 pub mod requests;
-pub mod residency;
-pub mod sender;
-pub mod state_machine;
 pub mod steering;
 pub mod target;
 pub mod term_log;
@@ -76,6 +71,7 @@ mod follower;
 mod follower_state;
 mod leader;
 mod leader_state;
+mod machine;
 mod mail;
 mod prefetch;
 mod reads;
@@ -85,4 +81,5 @@ mod status;
 mod storage;
 mod tail;
 
+pub use crate::machine::{caller, levels, old_history, residency, sender, state_machine};
 pub use crate::raft::Raft;

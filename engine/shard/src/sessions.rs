@@ -45,8 +45,8 @@ use raft::residency::Residency;
 use raft::sender::Sender;
 use raft::state_machine::QueryProgress;
 use raft::state_machine::{
-    Admission, Asker, ChapterBytes, Command, Handover, QueryCost, QuerySlice, Refusal,
-    RestoreError, StateMachine, TableFill,
+    Admission, Asker, ChapterBytes, Command, Handover, HeldCommands, QueryCost, QuerySlice,
+    Refusal, RestoreError, StateMachine, TableFill,
 };
 use zerocopy::little_endian::{U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -323,11 +323,13 @@ impl<M: StateMachine> Sessions<M> {
         }
         if let Some(payload) = &self.held_events(once, asker, command.payload) {
             let operation = once.inner;
-            self.inner.note_held(Command {
-                operation,
-                payload,
-                ..command
-            });
+            if let Some(held) = self.inner.held_commands() {
+                held.note_held(Command {
+                    operation,
+                    payload,
+                    ..command
+                });
+            }
             return write_verdict(reply, command, 0, NO_ROOM);
         }
         let asked = Asked {
@@ -462,8 +464,8 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
         self.inner.is_held(operation, events)
     }
 
-    fn note_held(&mut self, command: Command<'_>) {
-        self.inner.note_held(command);
+    fn held_commands(&mut self) -> Option<&mut dyn HeldCommands> {
+        self.inner.held_commands()
     }
 
     fn fullest_table(&self) -> Option<TableFill> {

@@ -9,7 +9,7 @@ use ledger::status::CreateResult;
 use ledger::transfer::{Transfer, TransferFlags};
 use raft::ids::Index;
 use raft::levels::ORIGINS_LEVEL;
-use raft::state_machine::{Command, StateMachine};
+use raft::state_machine::{Command, HeldCommands, StateMachine};
 use transaction::carrier::Chain;
 use transaction::resolver::{PATIENCE_NS, Resolver};
 use transaction::sequence::{Member, Sequence};

@@ -10,8 +10,8 @@ use raft::residency::Residency;
 use raft::sender::Sender;
 use raft::state_machine::QueryProgress;
 use raft::state_machine::{
-    Admission, Asker, ChapterBytes, Command, Handover, QueryCost, QuerySlice, Refusal,
-    RestoreError, StateMachine, TableFill,
+    Admission, Asker, ChapterBytes, Command, Handover, HeldCommands, QueryCost, QuerySlice,
+    Refusal, RestoreError, StateMachine, TableFill,
 };
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -162,10 +162,8 @@ impl StateMachine for Watched {
             .is_some_and(|kept| kept.is_held(operation, events))
     }
 
-    fn note_held(&mut self, command: Command<'_>) {
-        if let Some(kept) = self.machine.kept_mut() {
-            kept.note_held(command);
-        }
+    fn held_commands(&mut self) -> Option<&mut dyn HeldCommands> {
+        self.machine.kept_mut()?.held_commands()
     }
 
     fn assign_group(&mut self, group: u64, groups: u64) {

@@ -9,11 +9,11 @@ use std::any::Any;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::caller::Caller;
 use crate::ids::Index;
-use crate::old_history::{OldHistory, Recall};
-use crate::residency::Residency;
-use crate::sender::Sender;
+use crate::machine::caller::Caller;
+use crate::machine::old_history::{OldHistory, Recall};
+use crate::machine::residency::Residency;
+use crate::machine::sender::Sender;
 
 /// One committed entry, borrowed while the state machine applies it. The payload is the bytes that
 /// the client sent.
@@ -137,6 +137,10 @@ impl<'a> QuerySlice<'a> {
 /// Two replicas at the same index must have the same digest (see `docs/internals/architecture.md`). An
 /// implementation must therefore not use clocks, random numbers, floating-point arithmetic or the
 /// iteration order of hash maps.
+///
+/// The methods of this trait are frozen, because every state machine that wraps another one must
+/// forward each of them. A new capability becomes a small trait behind one accessor, as
+/// [`Residency`] is behind [`StateMachine::residency`].
 pub trait StateMachine {
     /// Validates a request and classifies it as a write or a read. The leader calls this before it
     /// proposes, so that a malformed request takes no log entry. A refusal is sent to the client.
@@ -181,10 +185,10 @@ pub trait StateMachine {
         false
     }
 
-    /// Takes the place of [`StateMachine::apply`] for a command whose events are held.
+    /// Returns the part that learns of held commands, if the state machine has one.
     #[doc(hidden)]
-    fn note_held(&mut self, command: Command<'_>) {
-        let _ = command;
+    fn held_commands(&mut self) -> Option<&mut dyn HeldCommands> {
+        None
     }
 
     /// Applies one committed entry and appends the reply to `reply`. The method cannot fail: a
@@ -509,6 +513,13 @@ pub trait StateMachine {
         let _ = (chapter, bytes);
         Err(RestoreError::Unsupported)
     }
+}
+
+/// The capability of learning which commands have to wait; see [`StateMachine::is_held`].
+#[doc(hidden)]
+pub trait HeldCommands {
+    /// Takes the place of [`StateMachine::apply`] for a command whose events are held.
+    fn note_held(&mut self, command: Command<'_>);
 }
 
 /// Implements the deprecated methods of `StateMachine` by calling their replacements, for callers

@@ -1,0 +1,8 @@
+//! The interface between a shard and the state machine of a group, which consensus does not use.
+
+pub mod caller;
+pub mod levels;
+pub mod old_history;
+pub mod residency;
+pub mod sender;
+pub mod state_machine;
