@@ -50,6 +50,8 @@ pub mod snapshot;
 pub mod turn;
 
 pub use crate::shard::Shard;
+#[doc(hidden)]
+pub use crate::shard::status::document as status_document;
 
 // These re-exports keep the module paths of earlier releases working.
 #[doc(hidden)]

@@ -18,6 +18,8 @@ pub use shard::metrics::places::Places;
 pub use shard::metrics::report::{CoreReport, GroupReport, PeerReport};
 pub use shard::metrics::{ANNEX, kinds, slow};
 use shard::setup::RetentionOptions;
+#[doc(hidden)]
+pub use shard::status_document;
 pub use shard::stopwatch::{BUCKET_BOUNDS_NS, Buckets, STAGES, Stage};
 use wal::Device;
 

@@ -6,8 +6,10 @@ mod text;
 mod troubles;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
 
 use engine::monitor::Places;
+use engine::monitor::status_document::{PeerStatus, ReplicaStatus, SealedTotals, StatusDocument};
 use serde::{Deserialize, Serialize};
 
 pub use self::text::render;
@@ -37,34 +39,23 @@ impl Silence {
 
 /// One page of a core's status. A core with many groups sends several pages.
 #[derive(Debug, Deserialize)]
+#[serde(transparent)]
 pub struct Page {
-    node: u32,
-    cores: u16,
-    groups_total: u64,
-    /// The node's wall-clock time when it answered, in nanoseconds since the Unix epoch.
-    #[serde(default)]
-    wall_ns: u64,
-    running_ns: Option<u64>,
-    storage: String,
-    peers: Vec<Peer>,
-    /// The troubles that the core reports. Older versions omit the field.
-    #[serde(default)]
-    troubles: Vec<Trouble>,
-    #[serde(default)]
-    troubles_total: u64,
-    groups: Vec<Replica>,
-    next: Option<u64>,
-    /// The status of the node's services outside the cores, such as the gateway and TLS.
-    beside: Option<serde_json::Value>,
-    /// The node's counters for the object store. All its cores report the same values.
-    store: Option<serde_json::Map<String, serde_json::Value>>,
-    #[serde(default)]
-    sealed: Sealed,
-    #[serde(default)]
-    history: Places,
+    document: Document,
     /// The node's summary, which `parse` extracts from `beside`.
     #[serde(skip)]
     summary: Option<Summary>,
+}
+
+type Document = StatusDocument<Trouble, serde_json::Map<String, serde_json::Value>>;
+
+#[doc(hidden)]
+impl Deref for Page {
+    type Target = Document;
+
+    fn deref(&self) -> &Document {
+        &self.document
+    }
 }
 
 impl Page {
@@ -72,11 +63,11 @@ impl Page {
     #[must_use]
     pub fn parse(json: &[u8]) -> Option<Self> {
         let mut page: Self = serde_json::from_slice(json).ok()?;
-        if let Some(serde_json::Value::Object(beside)) = &mut page.beside {
+        if let Some(serde_json::Value::Object(beside)) = &mut page.document.beside {
             let summary = beside.remove("summary");
             page.summary = summary.and_then(|summary| Summary::deserialize(summary).ok());
             if beside.is_empty() {
-                page.beside = None;
+                page.document.beside = None;
             }
         }
         Some(page)
@@ -85,74 +76,18 @@ impl Page {
     /// Returns the number of the node's cores.
     #[must_use]
     pub const fn cores(&self) -> u16 {
-        self.cores
+        self.document.cores
     }
 
     /// Returns the group with which the core's next page begins.
     #[must_use]
     pub const fn next(&self) -> Option<u64> {
-        self.next
+        self.document.next
     }
 
     /// Adds a trouble that the caller has detected, such as another core that does not answer.
     pub fn add_trouble(&mut self, trouble: Trouble) {
-        self.troubles.push(trouble);
-    }
-}
-
-/// The state of a core's connection to another node.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Peer {
-    node: u32,
-    connected: bool,
-    /// True if the peer's heartbeats arrive.
-    alive: bool,
-    disconnected_ns: Option<u64>,
-}
-
-/// Totals of the sealed segments of one core, or of a whole node.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
-#[serde(default)]
-struct Sealed {
-    files: u64,
-    bytes: u64,
-    /// The size of the segments for which the log has no receipt from the object store yet.
-    local_only_bytes: u64,
-    /// The number of entries that are in the object store, according to the receipts in the log.
-    stored_entries: u64,
-}
-
-#[derive(Clone, Debug, Deserialize)]
-struct Replica {
-    group: u64,
-    role: String,
-    /// The leader's node id as far as this core knows, or 0 if it knows none.
-    #[serde(default)]
-    leader: u32,
-    term: u64,
-    /// The index of the last log entry. Its term follows, except from older versions.
-    #[serde(default)]
-    last: u64,
-    last_term: Option<u64>,
-    commit: u64,
-    /// The voting nodes; `needs` is the number of them that elections and commits require. Older
-    /// versions omit both fields, which means a majority of all nodes.
-    voters: Option<Vec<u32>>,
-    needs: Option<u32>,
-    leaderless_ns: Option<u64>,
-    /// The kind of data that the replica has lost and not yet recovered: `none`, `entries` or
-    /// `votes`.
-    damage: Option<String>,
-    #[serde(default)]
-    unconfirmed: bool,
-}
-
-impl Replica {
-    /// Returns whether the replica counts towards quorums: it is undamaged, and its peers have
-    /// confirmed that its log is complete.
-    fn is_whole(&self) -> bool {
-        !self.unconfirmed && self.damage.as_ref().is_none_or(|lost| lost == "none")
+        self.document.troubles.push(trouble);
     }
 }
 
@@ -229,7 +164,7 @@ struct Node {
     #[serde(skip_serializing_if = "Option::is_none")]
     store: Option<serde_json::Map<String, serde_json::Value>>,
     /// The totals of the sealed segments of all its cores.
-    sealed: Sealed,
+    sealed: SealedTotals,
     /// The places of the history of all its groups.
     history: Places,
     /// The node's location, load and round-trip times. Older versions report none.
@@ -342,7 +277,7 @@ fn redundancy<'a>(
     groups: u64,
     members: u32,
 ) -> (u32, Option<u32>) {
-    let mut writing: BTreeMap<u64, BTreeMap<u32, &Replica>> = BTreeMap::new();
+    let mut writing: BTreeMap<u64, BTreeMap<u32, &ReplicaStatus>> = BTreeMap::new();
     for page in pages.filter(|page| page.storage == "ok" || page.storage == "busy") {
         for replica in page.groups.iter().filter(|replica| replica.is_whole()) {
             writing
@@ -419,12 +354,12 @@ fn describe(
             beside: None,
             store: None,
             summary: None,
-            sealed: Sealed::default(),
+            sealed: SealedTotals::default(),
             history: Places::default(),
         },
         Ok(pages) => {
             let replicas = pages.iter().flat_map(|page| &page.groups);
-            let lack = |replica: &Replica| {
+            let lack = |replica: &ReplicaStatus| {
                 commit
                     .get(&replica.group)
                     .copied()
@@ -466,8 +401,8 @@ fn first_pages(pages: &[Page]) -> impl Iterator<Item = &Page> {
 }
 
 /// Sums the sealed segments of a node's cores.
-fn all_sealed(pages: &[Page]) -> Sealed {
-    let mut sum = Sealed::default();
+fn all_sealed(pages: &[Page]) -> SealedTotals {
+    let mut sum = SealedTotals::default();
     for page in first_pages(pages) {
         sum.files += page.sealed.files;
         sum.bytes += page.sealed.bytes;
@@ -481,8 +416,14 @@ fn all_sealed(pages: &[Page]) -> Sealed {
 mod tests {
     use super::*;
 
+    impl std::ops::DerefMut for Page {
+        fn deref_mut(&mut self) -> &mut Document {
+            &mut self.document
+        }
+    }
+
     pub(super) fn page(node: u32, role: &str, storage: &str) -> Page {
-        Page {
+        let document = Document {
             node,
             cores: 1,
             groups_total: 1,
@@ -491,35 +432,25 @@ mod tests {
             running_ns: Some(90_000_000_000),
             peers: (1..=3)
                 .filter(|peer| *peer != node)
-                .map(|node| Peer {
+                .map(|node| PeerStatus {
                     node,
                     connected: true,
-                    alive: false,
-                    disconnected_ns: None,
+                    ..PeerStatus::default()
                 })
                 .collect(),
-            troubles: Vec::new(),
-            troubles_total: 0,
-            groups: vec![Replica {
-                group: 0,
+            groups: vec![ReplicaStatus {
                 role: role.to_owned(),
-                leader: 0,
                 term: 2,
                 last: 10,
                 last_term: Some(2),
                 commit: 10 - u64::from(node),
-                voters: None,
-                needs: None,
-                leaderless_ns: None,
-                damage: None,
-                unconfirmed: false,
+                ..ReplicaStatus::default()
             }],
-            next: None,
-            beside: None,
-            store: None,
+            ..Document::default()
+        };
+        Page {
+            document,
             summary: None,
-            sealed: Sealed::default(),
-            history: Places::default(),
         }
     }
 
@@ -572,7 +503,7 @@ mod tests {
     fn a_node_with_a_store_says_what_lies_where_and_what_went_wrong() {
         let mut first = page(1, "leader", "ok");
         first.next = Some(7);
-        first.sealed = Sealed {
+        first.sealed = SealedTotals {
             files: 3,
             bytes: 900,
             local_only_bytes: 300,

@@ -1,6 +1,8 @@
 //! Describes the state of a shard to operators, as a status document, a report and troubles.
 
 pub(super) mod condition;
+#[doc(hidden)]
+pub mod document;
 mod file_troubles;
 pub(crate) mod inspect;
 mod renamed;

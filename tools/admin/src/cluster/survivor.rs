@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Page, Replica};
+use super::{Page, ReplicaStatus};
 
 /// The maximum number of groups that the suggested command lists. With more it says `all`.
 const LISTED_MAX: usize = 16;
@@ -14,7 +14,7 @@ pub(super) fn advice<'a>(
     pages: impl Iterator<Item = &'a Page>,
     members: u32,
 ) -> Vec<(String, String)> {
-    let mut groups: BTreeMap<u64, BTreeMap<u32, &Replica>> = BTreeMap::new();
+    let mut groups: BTreeMap<u64, BTreeMap<u32, &ReplicaStatus>> = BTreeMap::new();
     for page in pages {
         for replica in &page.groups {
             let replicas = groups.entry(replica.group).or_default();
@@ -22,11 +22,11 @@ pub(super) fn advice<'a>(
         }
     }
     let is_anybody_missing = (groups.values()).any(|replicas| replicas.len() < members as usize);
-    let mut survivors: BTreeMap<u32, Vec<&Replica>> = BTreeMap::new();
+    let mut survivors: BTreeMap<u32, Vec<&ReplicaStatus>> = BTreeMap::new();
     for (node, replica) in groups.values().filter_map(|all| survivor(all, members)) {
         survivors.entry(node).or_default().push(replica);
     }
-    let describe = |(node, replicas): (u32, Vec<&Replica>)| {
+    let describe = |(node, replicas): (u32, Vec<&ReplicaStatus>)| {
         let (group, last) = (replicas[0].group, replicas[0].last);
         let mut text = format!(
             "group {group} has too few complete replicas to go on; node {node} has the most of it, entries up to {last}"
@@ -53,14 +53,17 @@ pub(super) fn advice<'a>(
 
 /// Returns the replica with the most up-to-date log, if enough voters answer to form a quorum but
 /// damage keeps them from it.
-fn survivor<'a>(replicas: &BTreeMap<u32, &'a Replica>, members: u32) -> Option<(u32, &'a Replica)> {
+fn survivor<'a>(
+    replicas: &BTreeMap<u32, &'a ReplicaStatus>,
+    members: u32,
+) -> Option<(u32, &'a ReplicaStatus)> {
     let all = replicas.iter().rev();
     let (node, best) = all.max_by_key(|(_, one)| (one.last_term.unwrap_or(one.term), one.last))?;
     let is_voter = |node: &u32| best.voters.as_ref().is_none_or(|all| all.contains(node));
     let voters = || replicas.iter().filter(|(node, _)| is_voter(node));
     // A leader repairs lost entries by itself, but it needs a quorum to restore lost votes.
     let is_led = voters().any(|(_, one)| one.role == "leader");
-    let counts = |one: &Replica| match one.damage.as_deref() {
+    let counts = |one: &ReplicaStatus| match one.damage.as_deref() {
         Some("votes") => false,
         Some("entries") => is_led,
         _ => true,

@@ -7,7 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Answered, Page, Peer, survivor};
+use super::{Answered, Page, PeerStatus, survivor};
 use crate::kinds::{self, Finder, finder};
 use crate::summary::Trouble;
 use crate::words::lasting;
@@ -257,7 +257,7 @@ fn of_connections(answers: &[Answered], pages: &[Page]) -> Option<Finding> {
         .collect();
     let node = pages.first().filter(runs)?.node;
     let (page, apart) = pages.iter().find_map(|page| {
-        let is_apart = |peer: &&Peer| !peer.connected && there.contains(&peer.node);
+        let is_apart = |peer: &&PeerStatus| !peer.connected && there.contains(&peer.node);
         Some((page, page.peers.iter().find(is_apart)?))
     })?;
     let text = format!("is not connected to node {}, and both answer", apart.node);

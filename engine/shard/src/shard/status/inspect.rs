@@ -4,7 +4,6 @@
 //! - An inspection changes nothing.
 //! - Groups are listed in pages, so that the size of a reply is bounded.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
@@ -17,225 +16,20 @@ use raft::effects::Role;
 use raft::ids::Time;
 use raft::state_machine::StateMachine;
 use serde::Serialize;
-use wal::Damage;
 
 use crate::group::chapter_list::ChapterList;
 use crate::group::replica::Replica;
-use crate::group::sealed_segments::SealCounts;
-use crate::metrics::counts::{Counts, HistoryCounts, MaintenanceCounts};
 use crate::metrics::places::Places;
-use crate::metrics::report::Trouble;
 use crate::metrics::stopwatch::STAGES;
 use crate::setup::Setup;
-use crate::shard::status::{ShardView, renamed, stored, troubles};
+use crate::shard::status::document::{
+    Counters, DamageStatus, PeerStatus, ReplicaStatus, StatusDocument,
+};
+use crate::shard::status::{ShardView, stored, troubles};
 use crate::turn::persist::Persisted;
-use crate::turn::reply::ReplyCounts;
 
 /// The maximum number of groups in one page of a status.
 const PAGE: usize = 2048;
-
-/// The JSON document that describes a core's state.
-#[derive(Debug, Serialize)]
-struct Status {
-    schema_version: u32,
-    /// The version of the running binary.
-    version: &'static str,
-    /// The node's wall-clock time at the reply, in nanoseconds since the Unix epoch.
-    wall_ns: u64,
-    /// The time since the core started, in nanoseconds.
-    running_ns: u64,
-    node: u32,
-    core: u16,
-    cores: u16,
-    groups_total: u64,
-    /// The method by which a record is made durable before it is acknowledged.
-    durability: &'static str,
-    storage: &'static str,
-    waiting_requests: usize,
-    counters: Counters,
-    network: Network,
-    /// The node's object store counters and errors. They are absent if no store is configured.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    store: Option<stored::Store>,
-    /// The totals of this core's sealed segments and of the entries that are confirmed to be in the
-    /// object store.
-    sealed: stored::Sealed,
-    /// The places of the history of this core's groups, and the work of its readers.
-    history: Places,
-    peers: Vec<PeerStatus>,
-    /// The current problems, up to `TROUBLES_MAX` of them. `troubles_total` counts all of them.
-    troubles: Vec<Trouble>,
-    troubles_total: u64,
-    /// The first findings of damage in the log.
-    log_damage: Vec<DamageStatus>,
-    /// The snapshots, chapters, manifests and sealed segments that were found damaged.
-    file_damage: Vec<String>,
-    /// The number of groups that are fetching a snapshot from a peer.
-    fetching: usize,
-    /// The number of snapshots that are kept for fetching peers.
-    pinned: usize,
-    groups: Vec<GroupStatus>,
-    /// The group with which the next page begins. It is null on the last page.
-    next: Option<u64>,
-    /// The status that components outside the core report about themselves.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    beside: Option<serde_json::Value>,
-}
-
-/// All counters of the core since it started.
-#[derive(Debug, Serialize)]
-struct Counters {
-    #[serde(flatten)]
-    shard: Counts,
-    #[serde(flatten)]
-    replies: ReplyCounts,
-    #[serde(flatten)]
-    maintenance: MaintenanceCounts,
-    #[serde(flatten)]
-    renamed: renamed::Renamed,
-    #[serde(flatten)]
-    sealing: SealCounts,
-    #[serde(flatten)]
-    histories: HistoryCounts,
-    /// The number of durable log writes that were submitted, each with its own flush.
-    fsyncs_issued: u64,
-    /// The number of durable log writes that have completed.
-    fsyncs: u64,
-    log_bytes: u64,
-    log_records: u64,
-    log_record_bytes: u64,
-    log_busy: u64,
-    /// The number of findings of damage in the log, at startup and since.
-    log_damaged: u64,
-    log_segments_free: u64,
-    log_segments_used: u64,
-}
-
-/// The network counters since the start. The maps omit causes that never occurred.
-#[derive(Debug, Serialize)]
-struct Network {
-    accepted: u64,
-    dialled: u64,
-    peers_opened: u64,
-    clients_opened: u64,
-    closed: u64,
-    /// The numbers of connections that this core refused or closed, by cause.
-    refused: BTreeMap<&'static str, u64>,
-    /// The numbers of connections that the other side refused or closed with a stated reason, by
-    /// that reason.
-    refused_by_others: BTreeMap<&'static str, u64>,
-    /// The numbers of connections that were closed because of an invalid frame, by the kind of
-    /// error.
-    damaged: BTreeMap<&'static str, u64>,
-    frames_received: u64,
-    frames_queued: u64,
-    bytes_received: u64,
-    bytes_written: u64,
-    /// The number of frames that were not accepted for sending because a connection's queue was
-    /// full.
-    busy: u64,
-    /// The number of socket reads that were postponed because all receive buffers were in use.
-    starved: u64,
-}
-
-impl From<net::counters::Counters> for Network {
-    fn from(counters: net::counters::Counters) -> Self {
-        Self {
-            accepted: counters.accepted,
-            dialled: counters.dialled,
-            peers_opened: counters.peers_opened,
-            clients_opened: counters.clients_opened,
-            closed: counters.closed,
-            refused: counters.refusals().collect(),
-            refused_by_others: counters.rebuffs().collect(),
-            damaged: counters.damages().collect(),
-            frames_received: counters.frames_received,
-            frames_queued: counters.frames_queued,
-            bytes_received: counters.bytes_received,
-            bytes_written: counters.bytes_written,
-            busy: counters.busy,
-            starved: counters.starved,
-        }
-    }
-}
-
-#[derive(Debug, Serialize)]
-struct PeerStatus {
-    node: u32,
-    connected: bool,
-    alive: bool,
-    /// The time since the connection to the peer was closed, in nanoseconds. It is absent if the
-    /// peer is connected or never was.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    disconnected_ns: Option<u64>,
-}
-
-#[derive(Debug, Serialize)]
-struct GroupStatus {
-    group: u64,
-    role: &'static str,
-    term: u64,
-    leader: u32,
-    /// The time for which no leader has been known, in nanoseconds.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    leaderless_ns: Option<u64>,
-    last: u64,
-    /// The term of the last entry.
-    last_term: u64,
-    commit: u64,
-    applied: u64,
-    digest: String,
-    /// The index of the latest snapshot, or 0 if there is none.
-    snapshot: u64,
-    /// The value of `snapshot` under its former name.
-    image: u64,
-    /// The index of the first entry in the log.
-    log_first: u64,
-    /// The bytes of the group's records in the log.
-    log_bytes: u64,
-    /// The number of the group's chapters.
-    chapters: u64,
-    /// The number of a file of the old history that no node and no store has.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    lost_file: Option<u64>,
-    /// The kind of data that this replica has lost and not yet recovered: `none`, `entries` or
-    /// `votes`.
-    damage: &'static str,
-    /// True while the replica does not vote because its peers have not yet confirmed that its log
-    /// is complete.
-    unconfirmed: bool,
-    /// The level of formats and operations that the group uses.
-    level: u8,
-    voters: Vec<u32>,
-    /// The number of voters that are needed both to elect a leader and to commit.
-    needs: usize,
-}
-
-/// One finding of damage in the log, as the status shows it.
-#[derive(Debug, Serialize)]
-struct DamageStatus {
-    kind: String,
-    file: Option<u32>,
-    offset: u64,
-    bytes: u64,
-    group: Option<u64>,
-    first: Option<u64>,
-    last: Option<u64>,
-}
-
-impl From<&Damage> for DamageStatus {
-    fn from(damage: &Damage) -> Self {
-        Self {
-            kind: format!("{:?}", damage.kind),
-            file: damage.slot,
-            offset: damage.offset,
-            bytes: damage.bytes,
-            group: damage.group,
-            first: damage.first,
-            last: damage.last,
-        }
-    }
-}
 
 /// Answers an inspection request for the status, the histograms, the layout or the digests.
 pub(crate) fn answer<M: StateMachine>(
@@ -281,7 +75,7 @@ pub(crate) fn status<M: StateMachine>(
     wall: u64,
 ) -> Vec<u8> {
     let (troubles, troubles_total) = troubles::troubles(shard, &shard.groups.replicas, now, wall);
-    let mut page: Vec<GroupStatus> = Vec::new();
+    let mut page: Vec<ReplicaStatus> = Vec::new();
     let mut next = None;
     let replicas = shard.groups.replicas.iter();
     for replica in replicas.filter(|replica| replica.group.0 >= from) {
@@ -293,17 +87,17 @@ pub(crate) fn status<M: StateMachine>(
     }
     let (metrics, snapshots) = (shard.metrics, shard.snapshots);
     let damage = metrics.condition.damage.iter();
-    let status = Status {
+    let status = StatusDocument {
         schema_version: 1,
         version: env!("CARGO_PKG_VERSION"),
         wall_ns: wall,
-        running_ns: now.since(metrics.condition.opened_at),
+        running_ns: Some(now.since(metrics.condition.opened_at)),
         node: shard.setup.node.0,
         core: shard.setup.core,
         cores: shard.setup.cores,
         groups_total: shard.setup.groups,
         durability: "dsync",
-        storage: storage_name(shard.turn.storage, shard.is_cut_off),
+        storage: storage_name(shard.turn.storage, shard.is_cut_off).to_owned(),
         waiting_requests: shard.turn.waiting.requests,
         counters: counters(shard),
         network: shard.transport.counters().into(),
@@ -367,21 +161,21 @@ fn group_status<M: StateMachine>(
     shard: &ShardView<'_, M>,
     replica: &Replica<M>,
     now: Time,
-) -> GroupStatus {
+) -> ReplicaStatus {
     let membership = replica.raft.membership();
     let voters = membership
         .members()
         .iter()
         .filter(|member| member.votes_incoming());
     let quorum = membership.quorum();
-    GroupStatus {
+    ReplicaStatus {
         group: replica.group.0,
-        role: role_name(replica.raft.role()),
+        role: role_name(replica.raft.role()).to_owned(),
         term: replica.raft.term().0,
         leader: replica.raft.leader().map_or(0, |node| node.0),
         leaderless_ns: (replica.raft.leader().is_none()).then(|| now.since(replica.led_since)),
         last: replica.raft.last_index().0,
-        last_term: replica.raft.last_id().term.0,
+        last_term: Some(replica.raft.last_id().term.0),
         commit: replica.commit.0,
         applied: replica.applied.0,
         digest: format!("{:032x}", replica.machine.digest()),
@@ -391,11 +185,11 @@ fn group_status<M: StateMachine>(
         log_bytes: shard.wal.group_bytes(replica.group.0),
         chapters: replica.files.chapters.end(),
         lost_file: (replica.machine.old_history()).and_then(|old| old.report().lost_file),
-        damage: damage_name(replica.raft.damage()),
+        damage: Some(damage_name(replica.raft.damage()).to_owned()),
         unconfirmed: replica.raft.is_unconfirmed(),
         level: replica.writes,
-        voters: voters.map(|member| member.node.0).collect(),
-        needs: quorum.election().max(quorum.commit()),
+        voters: Some(voters.map(|member| member.node.0).collect()),
+        needs: Some(quorum.election().max(quorum.commit()) as u32),
     }
 }
 

@@ -6,7 +6,7 @@ use serde::Serialize;
 use crate::metrics::counts::MaintenanceCounts;
 
 /// Counters of [`MaintenanceCounts`] under their current names.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub(super) struct Renamed {
     snapshots: u64,
     snapshot_bytes: u64,

@@ -5,6 +5,7 @@ use serde::Serialize;
 
 use crate::history::offload::StoreCounts;
 use crate::shard::status::ShardView;
+use crate::shard::status::document::SealedTotals;
 
 /// A node's object store counters and errors since it started. All of its cores report the same
 /// values.
@@ -28,18 +29,6 @@ pub(super) struct Store {
     identity: Option<String>,
 }
 
-/// The totals of the sealed segments of a core's groups.
-#[derive(Debug, Serialize)]
-pub(super) struct Sealed {
-    files: u64,
-    bytes: u64,
-    /// The bytes of the sealed segments with entries that are not yet confirmed to be in the object
-    /// store.
-    local_only_bytes: u64,
-    /// The number of entries that the groups' logs confirm to be in the object store.
-    stored_entries: u64,
-}
-
 /// Returns the status of the object store, or `None` if no store is configured.
 pub(super) fn store<M: StateMachine>(shard: &ShardView<'_, M>) -> Option<Store> {
     let store_client = shard.history.offloading.store()?;
@@ -55,13 +44,8 @@ pub(super) fn store<M: StateMachine>(shard: &ShardView<'_, M>) -> Option<Store> 
     })
 }
 
-pub(super) fn sealed<M: StateMachine>(shard: &ShardView<'_, M>) -> Sealed {
-    let mut sealed = Sealed {
-        files: 0,
-        bytes: 0,
-        local_only_bytes: 0,
-        stored_entries: 0,
-    };
+pub(super) fn sealed<M: StateMachine>(shard: &ShardView<'_, M>) -> SealedTotals {
+    let mut sealed = SealedTotals::default();
     for replica in &shard.groups.replicas {
         let segments = &replica.files.sealed;
         sealed.stored_entries += segments.stored().entries();
