@@ -1,0 +1,681 @@
+//! The interface between a shard and the replicated state machine of a group.
+
+#![allow(
+    deprecated,
+    reason = "machines may implement the former names of methods"
+)]
+
+use std::any::Any;
+use std::fmt;
+use std::sync::Arc;
+
+use crate::ids::Index;
+use crate::machine::caller::Caller;
+use crate::machine::old_history::{OldHistory, Recall};
+use crate::machine::residency::Residency;
+use crate::machine::sender::Sender;
+
+/// One committed entry, borrowed while the state machine applies it. The payload is the bytes that
+/// the client sent.
+#[derive(Clone, Copy, Debug)]
+pub struct Command<'a> {
+    /// The entry's index in the group's log.
+    pub index: Index,
+    /// The leader's wall-clock time when it proposed the entry, in nanoseconds since the Unix
+    /// epoch. It can go backwards when the leader changes, so a state machine that needs monotonic
+    /// time must keep the maximum itself.
+    pub time: u64,
+    /// The operation code, whose meaning the state machine defines.
+    pub operation: u8,
+    /// The request's body.
+    pub payload: &'a [u8],
+}
+
+/// The client id and request number of a command, by which a state machine can recognise a retried
+/// request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Asker {
+    /// The client's random id.
+    pub client: u128,
+    /// The number that the client gave the request.
+    pub number: u64,
+}
+
+/// An estimate made before a read runs: the maximum size of its reply, and whether it is a scan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QueryCost {
+    /// The largest possible reply, in bytes. That much memory is reserved before the read begins.
+    pub reply_bytes_max: usize,
+    /// True if the work can grow with the size of the state. Such reads have queues of their own,
+    /// so that they do not delay lookups.
+    pub is_scan: bool,
+}
+
+impl QueryCost {
+    /// Creates the cost of a read.
+    #[must_use]
+    pub const fn new(reply_bytes_max: usize, is_scan: bool) -> Self {
+        Self {
+            reply_bytes_max,
+            is_scan,
+        }
+    }
+}
+
+impl Default for QueryCost {
+    /// Returns the cost of a lookup whose reply may fill a frame of 1 MiB.
+    fn default() -> Self {
+        Self::new(1 << 20, false)
+    }
+}
+
+/// The entries up to which a group's leader stores the log and a snapshot for a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BackupMark {
+    /// The newest applied entry that asks for the log to be stored.
+    pub index: Index,
+    /// The newest applied entry that also asks for a snapshot.
+    pub snapshot_at: Option<Index>,
+}
+
+impl BackupMark {
+    /// Creates a mark from the values of its fields.
+    #[must_use]
+    pub const fn new(index: Index, snapshot_at: Option<Index>) -> Self {
+        Self { index, snapshot_at }
+    }
+}
+
+/// Whatever a state machine needs to continue a read. It is `None` before the first slice, and is
+/// dropped when the read ends or is abandoned.
+pub type QueryProgress = Option<Box<dyn Any + Send>>;
+
+/// One slice of a read; see [`StateMachine::query_slice`].
+#[non_exhaustive]
+pub struct QuerySlice<'a> {
+    /// The index of the last entry that was applied.
+    pub applied: Index,
+    /// The operation code.
+    pub operation: u8,
+    /// The request's body.
+    pub payload: &'a [u8],
+    /// The state that the previous slice left.
+    pub progress: &'a mut QueryProgress,
+    /// The reply so far, which is empty before the first slice.
+    pub reply: &'a mut Vec<u8>,
+    /// The state machine calls this after every small step, with the step's cost. The unit is the
+    /// reading of one row in memory. The result is false when the slice is over.
+    pub spend: &'a mut dyn FnMut(usize) -> bool,
+}
+
+impl<'a> QuerySlice<'a> {
+    /// Creates a slice from the values of its fields.
+    #[must_use]
+    pub fn new(
+        applied: Index,
+        (operation, payload): (u8, &'a [u8]),
+        progress: &'a mut QueryProgress,
+        reply: &'a mut Vec<u8>,
+        spend: &'a mut dyn FnMut(usize) -> bool,
+    ) -> Self {
+        Self {
+            applied,
+            operation,
+            payload,
+            progress,
+            reply,
+            spend,
+        }
+    }
+}
+
+/// A deterministic state machine, whose state after an entry depends only on the log up to that
+/// entry.
+///
+/// Two replicas at the same index must have the same digest (see `docs/internals/architecture.md`). An
+/// implementation must therefore not use clocks, random numbers, floating-point arithmetic or the
+/// iteration order of hash maps.
+///
+/// The methods of this trait are frozen, because every state machine that wraps another one must
+/// forward each of them. A new capability becomes a small trait behind one accessor, as
+/// [`Residency`] is behind [`StateMachine::residency`].
+pub trait StateMachine {
+    /// Validates a request and classifies it as a write or a read. The leader calls this before it
+    /// proposes, so that a malformed request takes no log entry. A refusal is sent to the client.
+    /// The method must not change the state.
+    fn admit(&self, operation: u8, payload: &[u8]) -> Result<Admission, Refusal>;
+
+    /// Acts as [`StateMachine::admit`], but also receives the client's identity, for a state
+    /// machine that tracks clients.
+    fn admit_for(&self, asker: Asker, operation: u8, payload: &[u8]) -> Result<Admission, Refusal> {
+        let _ = asker;
+        self.admit(operation, payload)
+    }
+
+    /// Returns an operation and a payload that replace those of a request, so that it claims
+    /// nothing that would affect other senders. `None` keeps the request as it is.
+    ///
+    /// It is called before [`StateMachine::admit`] for the requests of clients and auditors with
+    /// certificates. An auditor's write is refused unless this method replaces it.
+    fn confine(&self, sender: Sender, operation: u8, payload: &[u8]) -> Option<(u8, Vec<u8>)> {
+        let _ = (sender, operation, payload);
+        None
+    }
+
+    /// Returns whether a request needs a time that [`StateMachine::confine`] would deny its sender
+    /// now, but will allow shortly. Such a request is refused as "busy", so that it is repeated.
+    fn is_early(&self, sender: Sender, operation: u8, payload: &[u8]) -> bool {
+        let _ = (sender, operation, payload);
+        false
+    }
+
+    /// Returns whether the tables have capacity for all `events` of this operation. The result may
+    /// decide what an entry does, so it must depend only on the log.
+    fn has_room(&self, operation: u8, events: &[u8]) -> bool {
+        let _ = (operation, events);
+        true
+    }
+
+    /// Returns true if these events of an operation have to wait for unfinished work to end. Like
+    /// [`StateMachine::has_room`], it depends on the log alone.
+    fn is_held(&self, operation: u8, events: &[u8]) -> bool {
+        let _ = (operation, events);
+        false
+    }
+
+    /// Returns the part that learns of held commands, if the state machine has one.
+    #[doc(hidden)]
+    fn held_commands(&mut self) -> Option<&mut dyn HeldCommands> {
+        None
+    }
+
+    /// Applies one committed entry and appends the reply to `reply`. The method cannot fail: a
+    /// client's mistake is reported as a result inside the reply.
+    fn apply(&mut self, command: Command<'_>, reply: &mut Vec<u8>);
+
+    /// Acts as [`StateMachine::apply`], but also receives the client's identity, for a state
+    /// machine that tracks clients.
+    fn apply_for(&mut self, asker: Asker, command: Command<'_>, reply: &mut Vec<u8>) {
+        let _ = asker;
+        self.apply(command, reply);
+    }
+
+    /// Returns whether a request with this operation must name its caller; see [`crate::caller`]. The
+    /// result must depend only on the log, and never change back to false. A state machine that may
+    /// ever need a name must always return true for [`crate::caller::NAMED`], so that no client can
+    /// name itself.
+    ///
+    /// Applying an entry that needs a name and has none must change nothing. Its client is told to
+    /// send the request again.
+    fn needs_caller(&self, operation: u8) -> bool {
+        let _ = operation;
+        false
+    }
+
+    /// Applies a command as [`StateMachine::apply`] does if the command names this caller. A wrapper
+    /// uses it to pass parts of a payload on without copying them.
+    fn apply_named(&mut self, caller: Caller, command: Command<'_>, reply: &mut Vec<u8>) {
+        let _ = caller;
+        self.apply(command, reply);
+    }
+
+    /// Returns the number of sites that must have the entry that was applied last before it is
+    /// answered, or 0 if a commit is enough. It is called once after each entry.
+    fn take_sites(&mut self) -> u8 {
+        0
+    }
+
+    /// Returns the limits on where the group's data may be, if there are any.
+    fn residency(&self) -> Option<&dyn Residency> {
+        None
+    }
+
+    /// Informs the state machine of its group's number and of the number of groups in the cluster.
+    /// Called once, before anything is applied or restored.
+    fn assign_group(&mut self, group: u64, groups: u64) {
+        let _ = (group, groups);
+    }
+
+    /// Raises the format level: from the next command on, every replica's version supports the
+    /// formats of `level`, so the state machine may use them.
+    ///
+    /// Levels rise from 0, and are reported again after a restore. A log entry raises the level, so
+    /// all replicas switch at the same index.
+    fn raise(&mut self, level: u8) {
+        let _ = level;
+    }
+
+    /// Returns the highest format level that the state has reached, if the state machine keeps that
+    /// in its snapshots, and otherwise 0.
+    fn level(&self) -> u8 {
+        0
+    }
+
+    /// Answers a read-only request from the current state, and appends the reply to `reply`.
+    fn query(&self, operation: u8, payload: &[u8], reply: &mut Vec<u8>);
+
+    /// Returns what a read that was admitted may cost.
+    fn query_cost(&self, operation: u8, payload: &[u8]) -> QueryCost {
+        let _ = (operation, payload);
+        QueryCost::default()
+    }
+
+    /// Performs the next slice of a read. Returns `None` if more slices are needed. Otherwise the
+    /// reply is what [`StateMachine::query`] gave in the state at the returned index, which must be
+    /// the `applied` index of one of the read's slices.
+    ///
+    /// Between two slices, entries may be applied, chapters attached and snapshots taken. A read is
+    /// never continued after [`StateMachine::begin_restore`]. The method must not change the
+    /// replicated state.
+    ///
+    /// The default answers in one slice. A state machine whose reads can take longer than a
+    /// fraction of a millisecond should implement it, because its core does nothing else meanwhile.
+    fn query_slice(&mut self, slice: QuerySlice<'_>) -> Option<Index> {
+        self.query(slice.operation, slice.payload, slice.reply);
+        Some(slice.applied)
+    }
+
+    /// Returns a hash of the state, which is equal on replicas that have applied the same entries.
+    fn digest(&self) -> u128;
+
+    /// Returns the latest timestamp in the state, in nanoseconds since the Unix epoch, or 0 if the
+    /// state has none. A new leader continues from that time.
+    fn time(&self) -> u64 {
+        0
+    }
+
+    /// Returns the time and the operation of the next scheduled change, such as an expiry, which no
+    /// client requests. The time is in nanoseconds, as in [`Command::time`]. At that time the
+    /// leader proposes the operation, unless it proposes something else.
+    fn due(&self) -> Option<(u64, u8)> {
+        None
+    }
+
+    /// Returns the payload for the operation that is [due](Self::due).
+    fn due_body(&self, _operation: u8) -> Vec<u8> {
+        Vec::new()
+    }
+
+    /// Returns whether the state contains work that another process must finish, such as a prepared
+    /// cross-group transaction. It is called often and must be as cheap as reading a counter.
+    fn is_unfinished(&self) -> bool {
+        false
+    }
+
+    /// Returns how far a leader with an object store must upload the group's log without waiting
+    /// for its truncation. The mark need not survive a restart, because whoever waits for the upload
+    /// sets another. The method is called often and must be as cheap as reading a counter.
+    fn backup_mark(&self) -> Option<BackupMark> {
+        None
+    }
+
+    /// Begins a snapshot of the current state, and discards any unfinished one. Commands may be
+    /// applied while the pieces are read, and must not change the snapshot. Returns false if the
+    /// state machine does not support snapshots, in which case its log is never truncated.
+    ///
+    /// The concatenated pieces depend only on the state and on the number of attached chapters. Two
+    /// replicas at the same index with equally many chapters therefore write the same bytes. The
+    /// snapshot refers to those chapters but does not contain them; see
+    /// [`StateMachine::due_chapter`].
+    fn begin_snapshot(&mut self) -> bool {
+        self.begin_image()
+    }
+
+    /// Appends the next piece of the snapshot, of at most about `budget` bytes. Returns true if it
+    /// was the last piece.
+    fn next_snapshot_piece(&mut self, budget: usize, piece: &mut Vec<u8>) -> bool {
+        self.next_image_piece(budget, piece)
+    }
+
+    /// Discards the snapshot, finished or not.
+    fn abandon_snapshot(&mut self) {
+        self.abandon_image();
+    }
+
+    /// Drops all state, including attached chapters, and prepares to receive the pieces of a
+    /// snapshot.
+    fn begin_restore(&mut self) {}
+
+    /// Restores the next piece of a snapshot. Pieces may be split at any byte.
+    ///
+    /// # Errors
+    /// Fails if the bytes are not part of a valid snapshot of this state machine. The state is then
+    /// unusable until a restore succeeds.
+    fn restore_piece(&mut self, piece: &[u8]) -> Result<(), RestoreError> {
+        let _ = piece;
+        Err(RestoreError::Unsupported)
+    }
+
+    /// Finishes a restore, after all pieces were passed and all chapters that the snapshot needs
+    /// were attached. The state is then the one at which the snapshot began.
+    ///
+    /// # Errors
+    /// Fails if a piece or chapter is missing, or if they are inconsistent.
+    fn end_restore(&mut self) -> Result<(), RestoreError> {
+        Err(RestoreError::Unsupported)
+    }
+
+    /// Returns the number of the next chapter, if enough finished state has accumulated to write
+    /// it.
+    ///
+    /// A chapter is an immutable file with state that will never change again. It is written once
+    /// and then read in place, so that this state need not stay in memory. Chapters are numbered
+    /// from 0 and depend only on the state, so every replica writes the same bytes, whenever it
+    /// writes them.
+    fn due_chapter(&self) -> Option<u64> {
+        None
+    }
+
+    /// Returns how much state waits in memory to be written as chapters, and the limit for that
+    /// amount. At the limit, commands wait until a chapter is attached. The unit is arbitrary, and
+    /// a state machine without chapters returns `(0, 0)`.
+    fn backlog(&self) -> (u64, u64) {
+        (0, 0)
+    }
+
+    /// Appends the next piece of the due chapter, of at most about `budget` bytes. Returns true if
+    /// it was the last piece. The chapter stays due until it is attached.
+    fn next_chapter_piece(&mut self, budget: usize, piece: &mut Vec<u8>) -> bool {
+        let _ = (budget, piece);
+        true
+    }
+
+    /// Performs one step of preparing the next chapter, so that another thread can write it.
+    ///
+    /// The work in [`Handover::Ready`] is independent of this state machine, and the next call
+    /// concerns the following chapter. One thread runs the work items in order. The method is also
+    /// called while a snapshot is being taken.
+    fn hand_over_chapter(&mut self) -> Handover {
+        Handover::Never
+    }
+
+    /// Cancels all chapter work that was handed over. The next handover starts again with the due
+    /// chapter.
+    fn take_back_chapters(&mut self) {}
+
+    /// Attaches a durable chapter, which the state machine then reads in place, so it may drop that
+    /// state from memory. Chapters are attached in the order of their numbers. During a restore,
+    /// any chapter that the snapshot refers to may be attached.
+    ///
+    /// # Errors
+    /// Fails if the bytes are not that chapter.
+    fn attach_chapter(
+        &mut self,
+        chapter: u64,
+        bytes: Arc<dyn ChapterBytes>,
+    ) -> Result<(), RestoreError> {
+        self.shelve(chapter, bytes)
+    }
+
+    /// Acts as [`StateMachine::attach_chapter`] for bytes that are known to be unchanged since they
+    /// were last verified, so a partial check is enough.
+    ///
+    /// # Errors
+    /// Fails if the partial check finds that the bytes are not that chapter.
+    fn attach_unchanged(
+        &mut self,
+        chapter: u64,
+        bytes: Arc<dyn ChapterBytes>,
+    ) -> Result<(), RestoreError> {
+        self.attach_chapter(chapter, bytes)
+    }
+
+    /// Replaces an attached chapter that was corrupt. The state machine reads the new copy from
+    /// then on.
+    ///
+    /// # Errors
+    /// Fails if the bytes are not that chapter.
+    fn replace_chapter(
+        &mut self,
+        chapter: u64,
+        bytes: Arc<dyn ChapterBytes>,
+    ) -> Result<(), RestoreError> {
+        self.reshelve(chapter, bytes)
+    }
+
+    /// Returns whether this entire chapter will be read again to build a later one, so that it
+    /// should stay cached in memory.
+    fn reads_again(&self, chapter: u64) -> bool {
+        let _ = chapter;
+        false
+    }
+
+    /// Returns the number of attached chapters. All chapters with lower numbers are attached.
+    fn chapters(&self) -> u64 {
+        0
+    }
+
+    /// Returns the manager of the old history, if the state machine has one. Without it, all
+    /// chapters stay attached, and every snapshot needs all of them.
+    fn old_history(&self) -> Option<&dyn OldHistory> {
+        None
+    }
+
+    /// Acts as [`StateMachine::old_history`], but allows changes.
+    fn old_history_mut(&mut self) -> Option<&mut dyn OldHistory> {
+        None
+    }
+
+    /// Performs one step of the search for the old history that a write may need. The leader calls
+    /// this before it proposes the write. `progress` is `None` at first.
+    fn recall(&mut self, operation: u8, payload: &[u8], progress: &mut QueryProgress) -> Recall {
+        let _ = (operation, payload, progress);
+        Recall::Ready(Vec::new())
+    }
+
+    /// Returns the table that is closest to its limit, for monitoring, or `None` if no table has a
+    /// limit. It is called often and must be as cheap as comparing counters.
+    fn fullest_table(&self) -> Option<TableFill> {
+        None
+    }
+
+    /// Calls `each` for every table that has a limit, always in the same order. It must be as cheap
+    /// as [`StateMachine::fullest_table`].
+    fn tables(&self, each: &mut dyn FnMut(TableFill)) {
+        self.fullest_table().into_iter().for_each(each);
+    }
+
+    /// Former name of [`StateMachine::begin_snapshot`], which calls this one in state machines that
+    /// implement it.
+    #[doc(hidden)]
+    #[deprecated(since = "0.1.0", note = "renamed to `begin_snapshot`")]
+    fn begin_image(&mut self) -> bool {
+        false
+    }
+
+    /// Former name of [`StateMachine::next_snapshot_piece`].
+    #[doc(hidden)]
+    #[deprecated(since = "0.1.0", note = "renamed to `next_snapshot_piece`")]
+    fn next_image_piece(&mut self, budget: usize, piece: &mut Vec<u8>) -> bool {
+        let _ = (budget, piece);
+        true
+    }
+
+    /// Former name of [`StateMachine::abandon_snapshot`].
+    #[doc(hidden)]
+    #[deprecated(since = "0.1.0", note = "renamed to `abandon_snapshot`")]
+    fn abandon_image(&mut self) {}
+
+    /// Former name of [`StateMachine::attach_chapter`].
+    #[doc(hidden)]
+    #[deprecated(since = "0.1.0", note = "renamed to `attach_chapter`")]
+    fn shelve(&mut self, chapter: u64, bytes: Arc<dyn ChapterBytes>) -> Result<(), RestoreError> {
+        let _ = (chapter, bytes);
+        Err(RestoreError::Unsupported)
+    }
+
+    /// Former name of [`StateMachine::replace_chapter`].
+    #[doc(hidden)]
+    #[deprecated(since = "0.1.0", note = "renamed to `replace_chapter`")]
+    fn reshelve(&mut self, chapter: u64, bytes: Arc<dyn ChapterBytes>) -> Result<(), RestoreError> {
+        let _ = (chapter, bytes);
+        Err(RestoreError::Unsupported)
+    }
+}
+
+/// The capability of learning which commands have to wait; see [`StateMachine::is_held`].
+#[doc(hidden)]
+pub trait HeldCommands {
+    /// Takes the place of [`StateMachine::apply`] for a command whose events are held.
+    fn note_held(&mut self, command: Command<'_>);
+}
+
+/// Implements the deprecated methods of `StateMachine` by calling their replacements, for callers
+/// that still use the former names.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! former_methods {
+    () => {
+        fn begin_image(&mut self) -> bool {
+            self.begin_snapshot()
+        }
+
+        fn next_image_piece(&mut self, budget: usize, piece: &mut Vec<u8>) -> bool {
+            self.next_snapshot_piece(budget, piece)
+        }
+
+        fn abandon_image(&mut self) {
+            self.abandon_snapshot();
+        }
+
+        fn shelve(
+            &mut self,
+            chapter: u64,
+            bytes: std::sync::Arc<dyn $crate::state_machine::ChapterBytes>,
+        ) -> Result<(), $crate::state_machine::RestoreError> {
+            self.attach_chapter(chapter, bytes)
+        }
+
+        fn reshelve(
+            &mut self,
+            chapter: u64,
+            bytes: std::sync::Arc<dyn $crate::state_machine::ChapterBytes>,
+        ) -> Result<(), $crate::state_machine::RestoreError> {
+            self.replace_chapter(chapter, bytes)
+        }
+    };
+}
+
+/// The work of writing one chapter, which can run on any thread.
+pub trait ChapterWork: Send {
+    /// Appends the next piece of the chapter, of at most about `budget` bytes. Returns true if it
+    /// was the last piece.
+    fn next_piece(&mut self, budget: usize, piece: &mut Vec<u8>) -> bool;
+}
+
+/// The result of one step of handing a chapter over to another thread.
+pub enum Handover {
+    /// No chapter is due, or the state machine writes its chapters itself with
+    /// [`StateMachine::next_chapter_piece`].
+    Never,
+    /// The preparation is not finished, so call `hand_over_chapter` again.
+    Later,
+    /// The work is ready to run on another thread.
+    Ready(Box<dyn ChapterWork>),
+}
+
+impl fmt::Debug for Handover {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Never => "Never",
+            Self::Later => "Later",
+            Self::Ready(_) => "Ready",
+        })
+    }
+}
+
+/// The current size and the limit of one table of a state machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TableFill {
+    /// The table's name, which is a plural noun such as "accounts".
+    pub name: &'static str,
+    /// The number of rows in the table.
+    pub rows: u64,
+    /// The maximum number of rows.
+    pub rows_max: u64,
+}
+
+impl TableFill {
+    /// Returns how full the table is, in percent and rounded down.
+    #[must_use]
+    pub fn percent(&self) -> u64 {
+        let percent = u128::from(self.rows) * 100 / u128::from(self.rows_max.max(1));
+        u64::try_from(percent).unwrap_or(u64::MAX)
+    }
+}
+
+/// The bytes of a finished chapter. They are usually a memory-mapped file, most of which is not in
+/// memory.
+pub trait ChapterBytes: Send + Sync {
+    /// Returns the entire chapter.
+    fn bytes(&self) -> &[u8];
+}
+
+#[doc(hidden)]
+pub use self::ChapterBytes as Shelved;
+
+impl<B: AsRef<[u8]> + Send + Sync> ChapterBytes for B {
+    fn bytes(&self) -> &[u8] {
+        self.as_ref()
+    }
+}
+
+/// The reason why a snapshot could not be restored or a chapter could not be attached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestoreError {
+    /// The state machine does not support snapshots.
+    Unsupported,
+    /// The bytes have this format version, which the state machine cannot read.
+    Version(u32),
+    /// The bytes are corrupt or belong to another kind of state machine. The value is the offset of
+    /// the first invalid byte.
+    Malformed(u64),
+    /// The snapshot is truncated.
+    Incomplete,
+    /// The snapshot refers to this chapter, which was not attached.
+    MissingChapter(u64),
+    /// The restored state exceeds the state machine's configured limits.
+    Full,
+}
+
+impl fmt::Display for RestoreError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unsupported => write!(f, "the state machine does not support snapshots"),
+            Self::Version(version) => {
+                write!(f, "the snapshot has the unknown format version {version}")
+            }
+            Self::Malformed(offset) => write!(f, "the snapshot is corrupt at byte {offset}"),
+            Self::Incomplete => write!(f, "the snapshot is truncated"),
+            Self::MissingChapter(chapter) => write!(f, "chapter {chapter} is missing"),
+            Self::Full => write!(f, "the snapshot exceeds the configured limits"),
+        }
+    }
+}
+
+impl std::error::Error for RestoreError {}
+
+/// The way in which an admitted request is executed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Admission {
+    /// The request is appended to the log and applied once it is committed.
+    Write,
+    /// The request is answered by `query`, once the replica can provide the requested consistency.
+    Read,
+}
+
+/// The reason why a request is refused before it enters the log. The client receives it as a
+/// numeric code.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// The state machine does not know the operation.
+    UnknownOperation,
+    /// The body has a wrong length or count, or a reserved bit is set.
+    MalformedBody,
+    /// The state machine has reached a configured limit and would have to refuse every event.
+    Full,
+    /// Too much state waits in memory to be written as chapters. Retry soon.
+    Busy,
+}

@@ -1,0 +1,308 @@
+//! Answers an operator's inspection requests with a shard's status as JSON, or with its latency
+//! histograms.
+//!
+//! - An inspection changes nothing.
+//! - Groups are listed in pages, so that the size of a reply is bounded.
+
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use hdrhistogram::serialization::{Serializer, V2Serializer};
+use net::frame::Kind;
+use net::inspect::{InspectHead, ReportHead, Topic};
+use net::request;
+use net::transport::Outgoing;
+use raft::effects::Role;
+use raft::ids::Time;
+use raft::state_machine::StateMachine;
+use serde::Serialize;
+
+use crate::group::chapter_list::ChapterList;
+use crate::group::replica::Replica;
+use crate::metrics::places::Places;
+use crate::metrics::stopwatch::STAGES;
+use crate::setup::Setup;
+use crate::shard::status::document::{
+    Counters, DamageStatus, PeerStatus, ReplicaStatus, StatusDocument,
+};
+use crate::shard::status::{ShardView, stored, troubles};
+use crate::turn::persist::Persisted;
+
+/// The maximum number of groups in one page of a status.
+const PAGE: usize = 2048;
+
+/// Answers an inspection request for the status, the histograms, the layout or the digests.
+pub(crate) fn answer<M: StateMachine>(
+    shard: &ShardView<'_, M>,
+    head: &InspectHead,
+    now: Time,
+    wall: u64,
+) -> Outgoing {
+    let body = match head.topic {
+        Topic::Status => match &shard.metrics.status_annex {
+            Some(annex) if head.argument == crate::metrics::ANNEX => annex(),
+            _ => status(shard, head.argument, now, wall),
+        },
+        Topic::Histograms => histograms(shard),
+        Topic::Layout if shard.disk_loss.admission.is_withheld => layout(shard.setup, &[]),
+        Topic::Layout => named_layout(shard),
+        Topic::Digests => digests(shard, head.argument),
+    };
+    let report = ReportHead {
+        id: head.id,
+        status: request::Status::Ok,
+    };
+    let bulk_crc = crc32fast::hash(&body);
+    let bulk = if body.is_empty() {
+        Vec::new()
+    } else {
+        vec![Bytes::from(body)]
+    };
+    Outgoing {
+        kind: Kind::REPORT,
+        head: report.encode().to_vec(),
+        bulk,
+        bulk_crc,
+        token: 0,
+    }
+}
+
+/// Returns the status document, with the groups from `from` on.
+pub(crate) fn status<M: StateMachine>(
+    shard: &ShardView<'_, M>,
+    from: u64,
+    now: Time,
+    wall: u64,
+) -> Vec<u8> {
+    let (troubles, troubles_total) = troubles::troubles(shard, &shard.groups.replicas, now, wall);
+    let mut page: Vec<ReplicaStatus> = Vec::new();
+    let mut next = None;
+    let replicas = shard.groups.replicas.iter();
+    for replica in replicas.filter(|replica| replica.group.0 >= from) {
+        if page.len() == PAGE {
+            next = Some(replica.group.0);
+            break;
+        }
+        page.push(group_status(shard, replica, now));
+    }
+    let (metrics, snapshots) = (shard.metrics, shard.snapshots);
+    let damage = metrics.condition.damage.iter();
+    let status = StatusDocument {
+        schema_version: 1,
+        version: env!("CARGO_PKG_VERSION"),
+        wall_ns: wall,
+        running_ns: Some(now.since(metrics.condition.opened_at)),
+        node: shard.setup.node.0,
+        core: shard.setup.core,
+        cores: shard.setup.cores,
+        groups_total: shard.setup.groups,
+        durability: "dsync",
+        storage: storage_name(shard.turn.storage, shard.is_cut_off).to_owned(),
+        waiting_requests: shard.turn.waiting.requests,
+        counters: counters(shard),
+        network: shard.transport.counters().into(),
+        store: stored::store(shard),
+        sealed: stored::sealed(shard),
+        history: Places::of(&shard.groups.replicas),
+        peers: shard
+            .cluster
+            .peers
+            .iter()
+            // Omit the unconnected peers of a core without groups, which needs no peers and does
+            // not learn of membership changes.
+            .filter(|peer| peer.connection.is_some() || !shard.groups.replicas.is_empty())
+            .map(|peer| PeerStatus {
+                node: peer.node.0,
+                connected: peer.connection.is_some(),
+                alive: peer.alive,
+                disconnected_ns: (peer.closed_at.filter(|_| peer.connection.is_none()))
+                    .map(|at| now.since(at)),
+            })
+            .collect(),
+        troubles,
+        troubles_total,
+        log_damage: damage.map(DamageStatus::from).collect(),
+        file_damage: metrics.faults.iter().map(ToString::to_string).collect(),
+        fetching: snapshots.fetches.len(),
+        pinned: snapshots.serves.pins(),
+        groups: page,
+        next,
+        beside: shard
+            .metrics
+            .status_extension
+            .as_ref()
+            .map(|status_extension| status_extension()),
+    };
+    serde_json::to_vec(&status).expect("numbers and strings always serialize")
+}
+
+fn counters<M>(shard: &ShardView<'_, M>) -> Counters {
+    let log = shard.log_stats;
+    Counters {
+        shard: shard.metrics.counts,
+        replies: shard.turn.replies.counts,
+        maintenance: shard.metrics.maintenance,
+        renamed: (&shard.metrics.maintenance).into(),
+        sealing: shard.history.sealing.counts,
+        histories: shard.history.reads.counts,
+        fsyncs_issued: log.writes,
+        fsyncs: log.syncs,
+        log_bytes: log.written_bytes,
+        log_records: log.records,
+        log_record_bytes: log.record_bytes,
+        log_busy: log.busy,
+        log_damaged: shard.metrics.condition.damaged,
+        log_segments_free: log.segments_free as u64,
+        log_segments_used: log.segments_used as u64,
+    }
+}
+
+fn group_status<M: StateMachine>(
+    shard: &ShardView<'_, M>,
+    replica: &Replica<M>,
+    now: Time,
+) -> ReplicaStatus {
+    let membership = replica.raft.membership();
+    let voters = membership
+        .members()
+        .iter()
+        .filter(|member| member.votes_incoming());
+    let quorum = membership.quorum();
+    ReplicaStatus {
+        group: replica.group.0,
+        role: role_name(replica.raft.role()).to_owned(),
+        term: replica.raft.term().0,
+        leader: replica.raft.leader().map_or(0, |node| node.0),
+        leaderless_ns: (replica.raft.leader().is_none()).then(|| now.since(replica.led_since)),
+        last: replica.raft.last_index().0,
+        last_term: Some(replica.raft.last_id().term.0),
+        commit: replica.commit.0,
+        applied: replica.applied.0,
+        digest: format!("{:032x}", replica.machine.digest()),
+        snapshot: replica.files.snapshot_index().0,
+        image: replica.files.snapshot_index().0,
+        log_first: replica.raft.first_index().0,
+        log_bytes: shard.wal.group_bytes(replica.group.0),
+        chapters: replica.files.chapters.end(),
+        lost_file: (replica.machine.old_history()).and_then(|old| old.report().lost_file),
+        damage: Some(damage_name(replica.raft.damage()).to_owned()),
+        unconfirmed: replica.raft.is_unconfirmed(),
+        level: replica.writes,
+        voters: Some(voters.map(|member| member.node.0).collect()),
+        needs: Some(quorum.election().max(quorum.commit()) as u32),
+    }
+}
+
+const fn storage_name(storage: Persisted, is_cut_off: bool) -> &'static str {
+    match storage {
+        Persisted::All | Persisted::Waiting if is_cut_off => "full",
+        Persisted::All => "ok",
+        Persisted::Waiting => "busy",
+        Persisted::Full => "full",
+        Persisted::Failed => "failed",
+    }
+}
+
+fn damage_name(damage: raft::config::Damage) -> &'static str {
+    match damage {
+        raft::config::Damage::None => "none",
+        raft::config::Damage::Entries => "entries",
+        raft::config::Damage::Votes => "votes",
+    }
+}
+
+#[derive(Debug, Serialize)]
+struct Layout<'a> {
+    schema_version: u32,
+    node: u32,
+    nodes: Vec<u32>,
+    /// The address of each node's core 0, in the order of `nodes`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    addresses: Vec<String>,
+    /// The host and port of each node as they were configured, which clients resolve again when a
+    /// node has moved.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    places: Vec<&'a str>,
+    core: u16,
+    cores: u16,
+    groups_total: u64,
+}
+
+/// Returns the cluster's layout and addresses as JSON, for clients that know only one node.
+pub(crate) fn layout(setup: &Setup, addresses: &[SocketAddr]) -> Vec<u8> {
+    layout_with(setup, addresses, Vec::new())
+}
+
+/// Returns the layout of a running shard, which also knows the nodes' host names.
+fn named_layout<M>(shard: &ShardView<'_, M>) -> Vec<u8> {
+    let (setup, cluster) = (shard.setup, shard.cluster);
+    let places = setup.nodes.iter().map(|node| cluster.directory.text(*node));
+    layout_with(setup, &cluster.addresses, places.collect())
+}
+
+fn layout_with(setup: &Setup, addresses: &[SocketAddr], places: Vec<&str>) -> Vec<u8> {
+    let layout = Layout {
+        schema_version: 1,
+        node: setup.node.0,
+        nodes: setup.nodes.iter().map(|node| node.0).collect(),
+        addresses: addresses.iter().map(ToString::to_string).collect(),
+        places,
+        core: setup.core,
+        cores: setup.cores,
+        groups_total: setup.groups,
+    };
+    serde_json::to_vec(&layout).expect("numbers always serialize")
+}
+
+#[derive(Debug, Serialize)]
+struct Digest {
+    group: u64,
+    applied: u64,
+    digest: String,
+}
+
+/// Returns the digest of one group as JSON, or the first page of all digests if `group` is
+/// `u64::MAX`.
+fn digests<M: StateMachine>(shard: &ShardView<'_, M>, group: u64) -> Vec<u8> {
+    let asked = |replica: &&Replica<M>| group == u64::MAX || replica.group.0 == group;
+    let digests: Vec<Digest> = shard
+        .groups
+        .replicas
+        .iter()
+        .filter(asked)
+        .take(PAGE)
+        .map(|replica| Digest {
+            group: replica.group.0,
+            applied: replica.applied.0,
+            digest: format!("{:032x}", replica.machine.digest()),
+        })
+        .collect();
+    serde_json::to_vec(&digests).expect("numbers and strings always serialize")
+}
+
+fn role_name(role: Role) -> &'static str {
+    match role {
+        Role::Follower => "follower",
+        Role::PreCandidate => "pre-candidate",
+        Role::Candidate => "candidate",
+        Role::Leader => "leader",
+    }
+}
+
+/// Encodes the histograms of all stages, each as `name_len u16, name, len u32, HdrHistogram V2`.
+fn histograms<M>(shard: &ShardView<'_, M>) -> Vec<u8> {
+    let mut out = Vec::new();
+    let mut serializer = V2Serializer::new();
+    for stage in STAGES {
+        let mut encoded = Vec::new();
+        serializer
+            .serialize(shard.metrics.watch.histogram(stage), &mut encoded)
+            .expect("a histogram serializes into memory");
+        let name = stage.name().as_bytes();
+        out.extend_from_slice(&(name.len() as u16).to_le_bytes());
+        out.extend_from_slice(name);
+        out.extend_from_slice(&(encoded.len() as u32).to_le_bytes());
+        out.extend_from_slice(&encoded);
+    }
+    out
+}
