@@ -11,13 +11,13 @@ use log::LevelFilter;
 use crate::catalogue::usage;
 use crate::choices::{Format, Output};
 use crate::failure::Failure;
+use crate::old_spellings::{with_old_flags, with_present_command};
 use crate::settings::given::Settings;
 use crate::settings::join_lists;
-use crate::verbs::books::{account, statement, transfer, trial_balance};
+use crate::verbs::books::{account, transfer, trial_balance};
 use crate::verbs::{
-    balance, bench, cert, changes, cold, completion, config, credit, debug, demo, doctor, examples,
-    explain, export, format, history, import, inspect, keys, limits, man, members, plan, profile,
-    proxy, reconcile, restore, rules, start, status, trace, transactions, upgrade,
+    backup, bench, cert, changes, cluster, completion, config, debug, demo, doctor, examples,
+    explain, export, format, import, keys, man, payments, plan, proxy, rules, start, status,
 };
 
 /// The sections of the list of subcommands: the first subcommand of each, and its heading.
@@ -25,7 +25,7 @@ const SECTIONS: [(&str, &str); 4] = [
     ("demo", "Try"),
     ("account", "Use"),
     ("format", "Run"),
-    ("members", "Maintain"),
+    ("cluster", "Maintain"),
 ];
 
 const EXAMPLES: &str = "\
@@ -46,7 +46,7 @@ pub(crate) struct Cli {
     pub(crate) verb: Verb,
 
     /// Format of standard output: text for people, one JSON document for programs, or CSV from the
-    /// commands account, transfer, statement and trial-balance
+    /// commands that print a table
     #[arg(
         long,
         global = true,
@@ -58,7 +58,7 @@ pub(crate) struct Cli {
     pub(crate) output: Format,
 
     /// Lowest level of the log lines on standard error: off, error, warn, info, debug or trace
-    /// [default: info for start, proxy, import, members and upgrade, otherwise warn]
+    /// [default: info for commands that run for long, such as start, otherwise warn]
     #[arg(
         long,
         global = true,
@@ -83,30 +83,22 @@ pub(crate) enum Verb {
     Examples(examples::Arguments),
     /// Explain an error code or a status of the ledger
     Explain(explain::Arguments),
-    /// Create, show and load accounts
+    /// Create and load accounts, and show their balances, statements and credit limits
     Account(account::Arguments),
     /// Make, post, void, show and load transfers and chains
     Transfer(transfer::Arguments),
-    /// List the transfers of an account with a running balance
-    Statement(statement::Arguments),
     /// List the balances of each ledger, and check that they add up
     TrialBalance(trial_balance::Arguments),
-    /// Show current or past balances of accounts, or totals by period
-    Balance(balance::Arguments),
     /// Stream the changes of the ledger as lines of JSON
     Changes(changes::Arguments),
     /// Write accounts and transfers as Parquet files
     Export(export::Arguments),
     /// Copy a running TigerBeetle cluster and compare every balance
     Import(import::Arguments),
-    /// Show and set the credit limit of an account
-    Credit(credit::Arguments),
     /// Check, approve and put a region's rules, and explain what they have refused
     Rules(rules::Arguments),
     /// Prepare a data folder for a node
     Format(format::Arguments),
-    /// Prepare a node of a new cluster from a backup, or keep a standby
-    Restore(Box<restore::Arguments>),
     /// Run a node from its data folder
     Start(Box<start::Arguments>),
     /// Check and show the settings of a node
@@ -115,34 +107,20 @@ pub(crate) enum Verb {
     Proxy(proxy::Arguments),
     /// Show whether a cluster is healthy, and which nodes lead
     Status(status::Arguments),
-    /// Show how full each group's tables are, and raise their limits
-    Limits(limits::Arguments),
-    /// List open cross-group transactions and what they wait for
-    Transactions(transactions::Arguments),
-    /// Follow one payment through its groups, regions and decider
-    Trace(trace::Arguments),
     /// Find the best sites for the replicas, leaders and deciders of a bank
     Plan(plan::Arguments),
-    /// Take a flame graph or the slowest requests from a running node
-    Profile(profile::Arguments),
-    /// Collect what support needs to understand a cluster
+    /// Change the members of a cluster, upgrade it, and raise its limits
+    Cluster(cluster::Arguments),
+    /// List, verify and restore the backup in the object store
+    Backup(backup::Arguments),
+    /// List, trace and reconcile the payments between groups and regions
+    Payments(payments::Arguments),
+    /// Examine data folders, log entries and running nodes
     Debug(debug::Arguments),
-    /// Settle the payments between regions after a restore
-    Reconcile(reconcile::Arguments),
-    /// Read the log entries of a group, including archived ones
-    History(history::Arguments),
-    /// Show, add, remove and replace the nodes of a running cluster
-    Members(members::Arguments),
-    /// Enable new features after all nodes run the newer version
-    Upgrade(upgrade::Arguments),
-    /// Examine the data folder of a stopped node
-    Inspect(inspect::Arguments),
     /// Create, renew, revoke and list TLS certificates
     Cert(cert::Arguments),
     /// Create, rotate and check the keys for encryption at rest
     Keys(keys::Arguments),
-    /// List, verify and fetch segments in the object store
-    Cold(cold::Arguments),
     /// Print a completion script for your shell
     Completion(completion::Arguments),
     /// Write the man pages
@@ -152,14 +130,15 @@ pub(crate) enum Verb {
 impl Verb {
     /// Returns the log level that applies without `--log`.
     pub(crate) const fn usual_log(&self) -> LevelFilter {
-        match self {
-            Self::Start(_)
-            | Self::Proxy(_)
-            | Self::Restore(_)
-            | Self::Import(_)
-            | Self::Members(_)
-            | Self::Upgrade(_) => LevelFilter::Info,
-            _ => LevelFilter::Warn,
+        let logs_progress = match self {
+            Self::Start(_) | Self::Proxy(_) | Self::Import(_) => true,
+            Self::Backup(backup) => backup.logs_progress(),
+            Self::Cluster(cluster) => cluster.logs_progress(),
+            _ => false,
+        };
+        match logs_progress {
+            true => LevelFilter::Info,
+            false => LevelFilter::Warn,
         }
     }
 }
@@ -183,8 +162,13 @@ impl Cli {
             Ok(settings) => settings,
             Err(failure) => return Reading::Refused(wanted_output(&line), failure),
         };
-        let words = line.iter().cloned().chain(settings.words());
-        let command = Self::command().mut_args(|flag| without_overridden_variable(flag, &line));
+        let mut words = with_present_command(line.clone());
+        words.extend(settings.words());
+        let mut command = with_old_flags(Self::command())
+            .mut_args(|flag| without_overridden_variable(flag, &line));
+        if line.iter().any(|word| word == "-h") {
+            command = command.mut_subcommands(start::with_short_help);
+        }
         let matches = lay_out_help(command).try_get_matches_from(words);
         match matches.and_then(|matches| Self::from_arg_matches(&matches)) {
             Ok(mut cli) => {
@@ -308,53 +292,104 @@ fn refusal(error: &clap::Error, line: &[OsString]) -> Failure {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
     use super::*;
 
-    fn read(line: &str) -> Reading {
+    /// The most commands that the main help lists, and the most lines of any help page.
+    const COMMANDS_MAX: usize = 26;
+    const HELP_LINES_MAX: usize = 200;
+
+    fn words(line: &str) -> impl Iterator<Item = OsString> {
         // The pieces at odd positions were inside double quotes, so they are not split at spaces.
         let words = line
             .split('"')
             .enumerate()
             .flat_map(|(at, piece)| piece.split(move |letter| at % 2 == 0 && letter == ' '));
         let words = words.filter(|word| !word.is_empty());
-        Cli::read(words.map(|word| OsString::from(word.trim_matches('\''))))
+        words.map(|word| OsString::from(word.trim_matches('\'')))
+    }
+
+    fn read(line: &str) -> Reading {
+        Cli::read(words(line))
+    }
+
+    /// Returns every command with the words that call it.
+    fn commands() -> Vec<(String, Command)> {
+        let mut all = vec![("quorate".to_owned(), Cli::command())];
+        let mut next = 0;
+        while let Some((line, command)) = all.get(next).cloned() {
+            let below = command.get_subcommands();
+            all.extend(below.map(|one| (format!("{line} {}", one.get_name()), one.clone())));
+            next += 1;
+        }
+        all
+    }
+
+    fn help(line: &str) -> String {
+        let Reading::Asked(help) = read(line) else {
+            panic!("{line} prints no help");
+        };
+        help
     }
 
     #[test]
     fn the_definitions_hold_together() {
-        Cli::command().debug_assert();
+        with_old_flags(Cli::command()).debug_assert();
     }
 
     #[test]
-    fn every_verb_has_examples_and_they_parse() {
-        for verb in Cli::command().get_subcommands() {
-            let help = verb
-                .get_after_help()
-                .map(ToString::to_string)
-                .unwrap_or_default();
-            let examples: Vec<&str> = help
-                .lines()
-                .filter(|line| line.starts_with("  quorate "))
-                .collect();
-            assert!(!examples.is_empty(), "{} has no examples", verb.get_name());
+    fn every_verb_has_examples_and_they_parse_without_old_spellings() {
+        for (line, command) in commands() {
+            let help = command.get_after_help().unwrap_or_default().to_string();
+            let examples = Vec::from_iter(help.lines().filter(|one| one.starts_with("  quorate ")));
+            assert!(!examples.is_empty() || words(&line).count() > 2, "{line}");
             for example in examples {
-                assert!(matches!(read(example), Reading::Verb(_)), "{example}");
+                Cli::try_parse_from(words(example)).expect(example);
             }
         }
     }
 
     #[test]
-    fn every_flag_is_described() {
-        for verb in Cli::command().get_subcommands() {
-            for flag in verb.get_arguments() {
-                assert!(
-                    flag.get_help().is_some(),
-                    "{} {}",
-                    verb.get_name(),
-                    flag.get_id()
-                );
+    fn the_help_is_short() {
+        assert!(Cli::command().get_subcommands().count() <= COMMANDS_MAX);
+        for (line, _) in commands() {
+            let command = lay_out_help(Cli::command()).term_width(100);
+            let help = command.try_get_matches_from(words(&format!("{line} --help")));
+            let lines = help.expect_err(&line).to_string().lines().count();
+            assert!(lines <= HELP_LINES_MAX, "{line}: {lines} lines");
+        }
+        let flags = |line| help(line).matches("\n      --").count();
+        assert_eq!(flags("quorate start -h"), 12 + 2);
+        assert!(flags("quorate start --help") > 50);
+    }
+
+    /// Flags of one name must take the same kind of value. One whose value is optional fits any.
+    #[test]
+    fn every_flag_is_described_and_has_one_meaning() {
+        let mut kinds: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        for (line, mut command) in commands() {
+            command.build();
+            for flag in command.get_arguments() {
+                assert!(flag.get_help().is_some(), "{line} {}", flag.get_id());
+                let values = flag.get_num_args().unwrap_or_default();
+                if values.min_values() == 0 && values.takes_values() {
+                    continue;
+                }
+                let name = flag.get_value_names().filter(|_| values.takes_values());
+                let name = name.map_or("", |names| names[0].as_str());
+                let kind = match name.rsplit('=').next().unwrap_or(name) {
+                    "FILE" | "DIR" => "PATH",
+                    "IP:PORT" => "HOST:PORT",
+                    kind => kind,
+                };
+                if let Some(long) = flag.get_long() {
+                    kinds.entry(long.into()).or_default().insert(kind.into());
+                }
             }
         }
+        kinds.retain(|long, kinds| kinds.len() > 1 || long == "from");
+        assert!(kinds.is_empty(), "{kinds:?}");
     }
 
     #[test]

@@ -20,6 +20,7 @@ mod keys;
 mod logger;
 mod moment;
 mod nodes;
+mod old_spellings;
 mod orders;
 mod out_file;
 mod panics;

@@ -18,6 +18,7 @@ use std::ffi::{OsStr, OsString};
 use clap::{Command, CommandFactory};
 
 use crate::arguments::Cli;
+use crate::old_spellings::with_old_flags;
 
 /// The prefix of Quorate's variables.
 const PREFIX: &str = "QUORATE_";
@@ -70,7 +71,7 @@ pub(crate) fn join_lists(line: impl IntoIterator<Item = OsString>) -> Vec<OsStri
         let text = word.to_str().unwrap_or_default();
         if text.starts_with("--") {
             let flag = text.split('=').next().unwrap_or(text);
-            let lists = lists.get_or_insert_with(|| list_flags(&Cli::command()));
+            let lists = lists.get_or_insert_with(|| list_flags(&with_old_flags(Cli::command())));
             in_list = lists.iter().any(|list| list == flag);
         }
         words.push(word);
@@ -85,14 +86,15 @@ fn goes_on(last: &OsStr, word: &OsStr) -> bool {
     (ends && !is_flag(word)) || (begins && (!is_flag(last) || ends))
 }
 
-/// Returns all flags whose value is a list.
+/// Returns the names of all flags whose value is a list, in a command and its subcommands.
 fn list_flags(command: &Command) -> Vec<String> {
-    let verbs = command.get_subcommands();
-    let flags = verbs.flat_map(Command::get_arguments);
-    flags
-        .filter(|flag| flag.get_value_delimiter().is_some())
-        .filter_map(|flag| Some(format!("--{}", flag.get_long()?)))
-        .collect()
+    let lists = (command.get_arguments()).filter(|flag| flag.get_value_delimiter().is_some());
+    let names = lists.flat_map(|flag| {
+        let aliases = flag.get_all_aliases().into_iter().flatten();
+        aliases.chain(flag.get_long())
+    });
+    let below = command.get_subcommands().flat_map(list_flags);
+    names.map(|name| format!("--{name}")).chain(below).collect()
 }
 
 #[cfg(test)]

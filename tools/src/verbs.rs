@@ -1,10 +1,12 @@
 //! The subcommands. Each has one file with its flags, its logic and its output.
 
+pub(crate) mod backup;
 pub(crate) mod balance;
 pub(crate) mod bench;
 pub(crate) mod books;
 pub(crate) mod cert;
 pub(crate) mod changes;
+pub(crate) mod cluster;
 pub(crate) mod cold;
 pub(crate) mod completion;
 pub(crate) mod config;
@@ -23,6 +25,7 @@ pub(crate) mod keys;
 pub(crate) mod limits;
 pub(crate) mod man;
 pub(crate) mod members;
+pub(crate) mod payments;
 pub(crate) mod plan;
 pub(crate) mod profile;
 pub(crate) mod proxy;
@@ -52,13 +55,13 @@ pub(crate) fn run(verb: &Verb, format: Format) -> Result<Answer, Failure> {
     match verb {
         Verb::Account(arguments) => books::account::run(arguments, format),
         Verb::Transfer(arguments) => books::transfer::run(arguments, format),
-        Verb::Statement(arguments) => books::statement::run(arguments, format),
         Verb::TrialBalance(arguments) => books::trial_balance::run(arguments, format),
         Verb::Rules(arguments) => rules::run(arguments, format),
         _ if format == Format::Csv => Err(prints_no_csv()),
-        Verb::Balance(arguments) => balance::run(arguments, output),
+        Verb::Backup(arguments) => backup::run(arguments, output),
         Verb::Bench(arguments) => bench::run(arguments, output),
         Verb::Cert(arguments) => cert::run(arguments, output),
+        Verb::Cluster(arguments) => cluster::run(arguments, output),
         Verb::Config(arguments) => config::run(arguments, output),
         Verb::Man(arguments) => man::run(arguments),
         Verb::Demo(arguments) => demo::run(arguments, output),
@@ -67,32 +70,21 @@ pub(crate) fn run(verb: &Verb, format: Format) -> Result<Answer, Failure> {
         Verb::Examples(arguments) => examples::run(arguments, output),
         Verb::Explain(arguments) => explain::run(arguments, output),
         Verb::Format(arguments) => format::run(arguments, output),
-        Verb::Restore(arguments) => restore::run(arguments, output),
-        Verb::Members(arguments) => members::run(arguments, output),
-        Verb::Upgrade(arguments) => upgrade::run(arguments, output),
         Verb::Proxy(arguments) => proxy::run(arguments, output),
         Verb::Start(arguments) => start::run(arguments, output),
         Verb::Status(arguments) => status::run(arguments, output),
         Verb::Import(arguments) => import::run(arguments, output),
-        Verb::Inspect(arguments) => inspect::run(arguments, output),
         Verb::Keys(arguments) => keys::run(arguments, output),
-        Verb::Cold(arguments) => cold::run(arguments, output),
         Verb::Changes(arguments) => changes::run(arguments),
-        Verb::Limits(arguments) => limits::run(arguments, output),
-        Verb::Transactions(arguments) => transactions::run(arguments, output),
-        Verb::Trace(arguments) => trace::run(arguments, output),
+        Verb::Payments(arguments) => payments::run(arguments, output),
         Verb::Plan(arguments) => plan::run(arguments, output),
-        Verb::Profile(arguments) => profile::run(arguments, output),
         Verb::Debug(arguments) => debug::run(arguments, output),
-        Verb::Reconcile(arguments) => reconcile::run(arguments, output),
-        Verb::Credit(arguments) => credit::run(arguments, output),
-        Verb::History(arguments) => history::run(arguments, output),
         Verb::Completion(arguments) => Ok(completion::run(arguments)),
     }
 }
 
 fn prints_no_csv() -> Failure {
-    let cause = "only account, transfer, statement and trial-balance print CSV, and try, report and log among the commands for rules";
+    let cause = "only transfer, trial-balance, account create, show, load and statement, and rules try, report, log, marked and totals print CSV";
     let failure = Failure::new(&usage::COMMAND_LINE, cause, "--output or QUORATE_OUTPUT");
     failure.with_fix(vec!["give  --output text  or  --output json".to_owned()])
 }

@@ -38,6 +38,28 @@ pub(crate) fn command(line: &str) -> Command {
     command
 }
 
+/// Returns the commands that the help of `parent` lists, each with the words that call it.
+fn subcommands(parent: &str) -> Vec<String> {
+    let help = quorate(&format!("{parent} -h")).stdout;
+    let is_list = |part: &&str| {
+        let headings = ["Try:", "Use:", "Run:", "Maintain:", "Commands:"];
+        headings.iter().any(|heading| part.starts_with(heading))
+    };
+    let lines = help.split("\n\n").filter(is_list).flat_map(str::lines);
+    let names = lines.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+    let names = names.filter(|name| !["", "help"].contains(name));
+    names
+        .map(|name| format!("{parent} {name}").trim().to_owned())
+        .collect()
+}
+
+/// Returns a command and all commands below it. The empty name is that of the binary itself.
+pub(crate) fn commands_from(parent: &str) -> Vec<String> {
+    let below = subcommands(parent).into_iter();
+    let below = below.flat_map(|name| commands_from(&name));
+    [parent.to_owned()].into_iter().chain(below).collect()
+}
+
 fn json(run: &Run) -> Value {
     serde_json::from_str(&run.stdout).expect("standard output is one JSON document")
 }
@@ -88,15 +110,11 @@ fn every_example_can_be_pasted_into_a_shell_from_a_narrow_terminal() {
         env!("CARGO_BIN_EXE_quorate"),
         quorate("examples").stdout
     );
-    let overview = quorate("--help").stdout;
-    let (verbs, _) = overview.split_once("Options:").expect("a list of commands");
-    let verbs = verbs.lines().filter_map(|line| line.strip_prefix("  "));
-    let verbs = verbs.filter_map(|line| line.split(' ').next());
-    for verb in verbs.chain(["", "inspect segment", "inspect integrity"]) {
+    for verb in commands_from("") {
         let mut help = command(&format!("{verb} --help"));
         let help = help.env("COLUMNS", "60").output().expect("the binary runs");
         let help = String::from_utf8(help.stdout).expect("the binary writes text");
-        let (_, examples) = help.split_once("\nExamples:").expect(verb);
+        let examples = help.split("\nExamples:").nth(1).unwrap_or_default();
         script.extend(examples.split("\n\n").take(1).chain(["\n"]));
     }
     let folder = tempfile::tempdir().expect("a temporary folder");
@@ -155,7 +173,7 @@ fn a_program_finds_the_same_error_on_standard_output() {
 #[test]
 fn the_doctor_answers_in_json_and_in_text() {
     let line = format!(
-        "doctor --watch 1ms --data-dir {}",
+        "doctor --duration 1ms --data-dir {}",
         env!("CARGO_TARGET_TMPDIR")
     );
     let report = quorate(&format!("{line} --output json"));
@@ -180,10 +198,10 @@ fn the_doctor_answers_in_json_and_in_text() {
 
 #[test]
 fn the_doctor_ends_with_4_where_the_data_folder_is_missing() {
-    let run = quorate("doctor --watch 1ms --data-dir /nowhere/at/all");
+    let run = quorate("doctor --duration 1ms --data-dir /nowhere/at/all");
     assert_eq!(run.exit_code, Some(4));
     assert!(run.stdout.contains("fatal  data folder"), "{}", run.stdout);
-    let fixes = quorate("doctor --watch 1ms --data-dir /nowhere/at/all --fix");
+    let fixes = quorate("doctor --duration 1ms --data-dir /nowhere/at/all --fix");
     assert!(
         fixes.stdout.contains("\nmkdir -p '/nowhere/at/all'\n"),
         "{}",
@@ -195,7 +213,7 @@ fn the_doctor_ends_with_4_where_the_data_folder_is_missing() {
 fn the_doctor_leaves_nothing_in_the_data_folder() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     quorate(&format!(
-        "doctor --watch 1ms --data-dir {}",
+        "doctor --duration 1ms --data-dir {}",
         folder.path().display()
     ));
     assert_eq!(
@@ -210,7 +228,7 @@ fn the_doctor_leaves_nothing_in_the_data_folder() {
 
 #[test]
 fn inspecting_a_folder_that_is_not_there_is_a_matter_of_the_environment() {
-    let run = quorate("inspect --data-dir /nowhere/at/all");
+    let run = quorate("debug inspect --data-dir /nowhere/at/all");
     assert_eq!(run.exit_code, Some(4));
     assert!(run.stderr.starts_with("error[E3001]"), "{}", run.stderr);
 }

@@ -58,7 +58,7 @@ const VARIABLES: [(&str, &[(&str, &str)]); 6] = [
         &[("QUORATE_IO", "threads"), ("QUORATE_BENCH_DIR", "a-folder")],
     ),
     (
-        "cold",
+        "cold ls",
         &[
             ("QUORATE_COLD", "file:///cold"),
             ("QUORATE_COLD_KEYS", "a-file"),

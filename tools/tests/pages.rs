@@ -8,6 +8,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
+use crate::command_line::commands_from;
+
 struct Page {
     name: String,
     text: String,
@@ -118,10 +120,10 @@ fn commands_named_in_prose_exist_with_their_flags() {
                 continue;
             };
             let words: Vec<&str> = line.split(' ').collect();
-            let has_second = ["cold", "inspect", "rules"].contains(&words[0]);
-            let is_verb = |word: &&&str| word.chars().all(|c| c.is_ascii_lowercase());
-            let command = words.iter().take(1 + usize::from(has_second));
-            let command: Vec<&str> = command.take_while(is_verb).copied().collect();
+            let is_verb = |word: &&&str| {
+                !word.starts_with('-') && word.chars().all(|c| c.is_ascii_lowercase() || c == '-')
+            };
+            let command: Vec<&str> = words.iter().take_while(is_verb).copied().collect();
             let known = flags(&command);
             for flag in words.iter().filter(|word| word.starts_with("--")) {
                 let flag = flag.split('=').next().unwrap_or_default();
@@ -134,36 +136,8 @@ fn commands_named_in_prose_exist_with_their_flags() {
 /// Two pages are exempt, because they describe the flags of the simulator and of cargo.
 #[test]
 fn flags_named_in_prose_exist() {
-    let verbs = [
-        "format",
-        "start",
-        "status",
-        "balance",
-        "changes",
-        "export",
-        "import",
-        "history",
-        "bench",
-        "doctor",
-        "inspect",
-        "cold",
-        "cold accept-loss",
-        "members",
-        "upgrade",
-        "limits",
-        "restore",
-        "reconcile",
-        "plan",
-        "trace",
-        "debug bundle",
-        "transfer make",
-        "transfer load",
-        "rules try",
-        "rules mark",
-        "rules log",
-    ];
-    let flags_of = |verb: &str| flags(&Vec::from_iter(verb.split(' ')));
-    let known: BTreeSet<String> = verbs.into_iter().flat_map(flags_of).collect();
+    let flags_of = |verb: String| flags(&Vec::from_iter(verb.split_whitespace()));
+    let known: BTreeSet<String> = commands_from("").into_iter().flat_map(flags_of).collect();
     let others = ["docs/internals/simulation.md", "CONTRIBUTING.md"];
     for page in pages() {
         let code = page.code().into_iter();

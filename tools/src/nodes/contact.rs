@@ -103,8 +103,8 @@ impl Settings {
     }
 }
 
-/// Returns whether these addresses were typed after `--at`. That flag takes addresses in `members`
-/// and `upgrade`, but a time in `balance`.
+/// Returns whether these addresses were typed after `--at`, which is a former name of `--addresses`
+/// in two commands, and takes a time in the others.
 fn is_typed_at(addresses: &[Place]) -> bool {
     let first = |flag: String| flag.split([' ', '=', ',']).nth(1)?.parse::<Place>().ok();
     let first = typed("--at").and_then(first);

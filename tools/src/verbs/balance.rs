@@ -50,13 +50,13 @@ pub(crate) struct Arguments {
     pub(crate) nodes: Nodes,
 
     /// Show the balances at this time, including transfers at that very time [default: now]
-    #[arg(long, value_name = "TIME", value_parser = parse_moment, conflicts_with_all = ["from", "to", "before", "every", "code"])]
+    #[arg(long, value_name = "TIME", value_parser = parse_moment, conflicts_with_all = ["since", "to", "before", "every", "code"])]
     pub(crate) at: Option<Typed>,
 
     /// Show totals of debits and credits instead of balances, from this time on [default: the first
     /// transfer]
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
-    pub(crate) from: Option<Typed>,
+    pub(crate) since: Option<Typed>,
 
     /// Show totals up to and including this time [default: now]
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]

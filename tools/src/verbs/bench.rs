@@ -7,6 +7,7 @@ mod exchanges;
 mod reads;
 mod reports;
 mod roll;
+mod shared;
 mod sites;
 mod world;
 
@@ -19,22 +20,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bench::analysis::SavedReport;
-use bench::options::{BATCH_MAX, batch_for};
+use bench::options::batch_for;
 use bench::progress::{Bar, Progress};
 use bench::{BenchError, Extras, Options};
-use clap::Args;
 use clap::builder::ArgPredicate;
+use clap::{Args, Subcommand};
 use cold::location::{Location, LocationError};
 use net::tls::name::{Holder, Label};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
+use self::shared::Shared;
 use crate::answer::{Answer, Exit, formatted};
 use crate::authority::{Authority, AuthorityError};
 use crate::catalogue::cold::COLD_ADDRESS;
 use crate::catalogue::{internal, usage};
 use crate::choices::{Io, Output};
 use crate::failure::Failure;
-use crate::quantity::{parse_duration, parse_positive_duration, parse_size};
+use crate::quantity::parse_positive_duration;
 use crate::refusal;
 use crate::verbs::start;
 
@@ -50,306 +52,155 @@ Examples:
   quorate bench --addresses 10.0.0.1:4000 --rate 50000 --write-for-ever
   quorate bench compare before.json after.json
   quorate bench --duration 5s --unprepared-too
-  quorate bench --tls
-  quorate bench --cold
-  quorate bench --rules --accounts 1000000
-  quorate bench --roll
-  quorate bench --drill
-  quorate bench --exchanges
-  quorate bench --reads 10000000 --accounts 1000000 --batch 1
+  quorate bench --with-tls --cold
+  quorate bench --with-rules --accounts 1000000
+  quorate bench drill
 
 Without --rate the load is a closed loop: each client sends its next batch when the previous one \
 is answered. That measures throughput, and the latencies are those of a saturated system. With \
 --rate the load is an open loop, and latency counts from the time at which a batch was due to be \
-sent. If the verification of the result fails, the exit code is 1. docs/benchmarks.md describes \
-the files that --world needs.";
-
-/// The flags that select another benchmark than the main one.
-const OTHER_BENCHMARKS: [&str; 6] = ["world", "roll", "reads", "drill", "exchanges", "sites"];
+sent. If the verification of the result fails, the exit code is 1.";
 
 /// Flags of `quorate bench`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
+#[command(mut_arg("groups", |flag| flag.default_value_if("workload", "bank", "2")))]
+#[command(mut_arg("duration", |flag| flag.default_value_if("sweep", ArgPredicate::IsPresent, "10s")))]
 pub(crate) struct Arguments {
     #[command(subcommand)]
-    task: Option<reports::Task>,
+    task: Option<Task>,
 
-    /// Number of replicas; each is a process on this machine
-    #[arg(long, value_name = "N", default_value_t = 3, default_value_if("exchanges", "true", "1"), value_parser = clap::value_parser!(u32).range(1..=5), help_heading = "Cluster")]
-    pub(crate) replicas: u32,
-
-    /// Number of cores of each replica
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=256), help_heading = "Cluster")]
-    pub(crate) cores: u32,
-
-    /// Number of Raft groups, spread over the cores; at most --clients
-    #[arg(long, value_name = "N", default_value_t = 1, default_value_if("drill", "true", "4"), default_value_if("exchanges", "true", "2"), default_value_if("workload", "bank", "2"), value_parser = clap::value_parser!(u32).range(1..=65_536), help_heading = "Cluster")]
-    pub(crate) groups: u32,
-
-    /// I/O driver [default: glommio if io_uring works, otherwise threads]
-    #[arg(long, value_enum, env = "QUORATE_IO", help_heading = "Cluster")]
-    pub(crate) io: Option<Io>,
+    #[command(flatten)]
+    shared: Shared,
 
     /// Encrypt all connections as `quorate start --tls` does, with temporary certificates
-    #[arg(long, help_heading = "Cluster")]
-    pub(crate) tls: bool,
-
-    /// Encrypt the replicas' disks with the keys of file:PATH or command:PROGRAM, as
-    /// `quorate start --keys` does
-    #[arg(long, value_name = "PROVIDER", help_heading = "Cluster")]
-    pub(crate) keys: Option<String>,
+    #[arg(long = "with-tls", help_heading = "Cluster")]
+    tls: bool,
 
     /// Back up to this object store as `quorate start --cold` does, and report the age of the
     /// backup. The run uses a new folder or prefix in the store, and leaves its objects in a bucket
     /// [without an address: a temporary folder]
-    #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["world", "roll", "reads"], help_heading = "Cluster")]
-    pub(crate) cold: Option<Option<String>>,
+    #[arg(long, value_name = "ADDRESS", help_heading = "Cluster")]
+    cold: Option<Option<String>>,
 
     /// Scrape the metrics of every replica at this interval, to measure the overhead [default: no
     /// admin ports]
-    #[arg(long, value_name = "TIME", value_parser = parse_positive_duration, conflicts_with = "world", help_heading = "Cluster")]
-    pub(crate) scrape: Option<Duration>,
-
-    /// Folder in which to create the run's temporary data, which is removed at the end [default:
-    /// the system's temporary folder]
-    #[arg(
-        long,
-        value_name = "DIR",
-        env = "QUORATE_BENCH_DIR",
-        help_heading = "Cluster"
-    )]
-    pub(crate) data_dir: Option<PathBuf>,
-
-    /// Number of client sessions
-    #[arg(long, value_name = "N", default_value_t = 8, default_value_if("drill", "true", "32"), value_parser = clap::value_parser!(u32).range(1..=65_535), help_heading = "Load")]
-    pub(crate) clients: u32,
+    #[arg(long, value_name = "TIME", value_parser = parse_positive_duration, help_heading = "Cluster")]
+    scrape: Option<Duration>,
 
     /// Number of connections, which the sessions share evenly [default: one per session]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=65_535), help_heading = "Load")]
-    pub(crate) connections: Option<u32>,
+    connections: Option<u32>,
 
     /// Number of batches in flight per session [default: 1, or 64 with --rate]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_024), help_heading = "Load")]
-    pub(crate) window: Option<u32>,
-
-    /// Number of transfers per batch [default: 8189, or a thousandth of --rate]
-    #[arg(long, value_name = "N", default_value_if("drill", "true", "200"), value_parser = clap::value_parser!(u32).range(1..=8_189), help_heading = "Load")]
-    pub(crate) batch: Option<u32>,
-
-    /// Number of accounts per group
-    #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(2..=100_000_000), help_heading = "Load")]
-    pub(crate) accounts: u32,
+    window: Option<u32>,
 
     /// Choose accounts by a Zipf distribution with this skew; 0.99 is usual for hot accounts
     /// [default: uniform]
     #[arg(long, value_name = "THETA", help_heading = "Load")]
-    pub(crate) zipf: Option<f64>,
+    zipf: Option<f64>,
 
     /// Give transfers random ids, like version 4 UUIDs [default: increasing ids]
     #[arg(long, help_heading = "Load")]
-    pub(crate) random_ids: bool,
+    random_ids: bool,
 
     /// Judge every transfer by 64 rules, of which one keeps a daily total for each account
-    #[arg(long, conflicts_with_all = ["tls", "world", "roll", "reads", "drill", "exchanges"], help_heading = "Load")]
-    pub(crate) rules: bool,
-
-    /// Number of requests per thousand that are cross-group transactions of two linked transfers
-    #[arg(long, value_name = "N", default_value_t = 0, default_value_if("drill", "true", "250"), value_parser = clap::value_parser!(u32).range(0..=1_000), help_heading = "Load")]
-    pub(crate) across: u32,
-
-    /// Offered load in transfers per second [default: as fast as replies arrive]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000), help_heading = "Load")]
-    pub(crate) rate: Option<u64>,
-
-    /// How long to measure
-    #[arg(long, value_name = "TIME", default_value = "30s", default_value_if("sweep", ArgPredicate::IsPresent, "10s"), value_parser = parse_positive_duration, help_heading = "Load")]
-    pub(crate) duration: Duration,
-
-    /// How long to run the load before measuring
-    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = parse_duration, help_heading = "Load")]
-    pub(crate) warmup: Duration,
-
-    /// Seed of the random load; the same seed generates the same load
-    #[arg(long, value_name = "N", default_value_t = 42, help_heading = "Load")]
-    pub(crate) seed: u64,
-
-    /// Number of threads that run the sessions [default: one per four processors]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=256), help_heading = "Load")]
-    pub(crate) threads: Option<u32>,
-
-    /// Extra flag for `quorate start` on every replica, as in --start-flag=--log-keep=64MiB; can be
-    /// repeated
-    #[arg(
-        long = "start-flag",
-        value_name = "FLAG",
-        allow_hyphen_values = true,
-        help_heading = "Cluster"
-    )]
-    pub(crate) start_flags: Vec<String>,
-
-    /// Number of transfers per group for which the replicas prefault memory [default: the number
-    /// that the run is expected to create]
-    #[arg(long, value_name = "N", help_heading = "Cluster")]
-    pub(crate) reserve_transfers: Option<u64>,
-
-    /// Size of the log to preallocate for each core [default: the size that the run is expected to
-    /// write]
-    #[arg(long, value_name = "SIZE", value_parser = parse_size, help_heading = "Cluster")]
-    pub(crate) preallocate: Option<u64>,
+    #[arg(long = "with-rules", conflicts_with = "tls", help_heading = "Load")]
+    rules: bool,
 
     /// Run again without prefaulted memory and preallocated logs, and report both results
     #[arg(long, help_heading = "Report")]
-    pub(crate) unprepared_too: bool,
+    unprepared_too: bool,
 
     /// Number of runs, each on new replicas; the report shows the median run
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000), help_heading = "Report")]
-    pub(crate) repeats: u32,
+    repeats: u32,
 
     /// Write the histograms to this file in HdrHistogram's log format, one line per second and
     /// stage
     #[arg(long, value_name = "FILE", help_heading = "Report")]
-    pub(crate) hlog: Option<PathBuf>,
+    hlog: Option<PathBuf>,
 
     /// Also write the report with its plots to this HTML file, which needs no other file
-    #[arg(long, value_name = "FILE", conflicts_with_all = OTHER_BENCHMARKS, help_heading = "Report")]
-    pub(crate) html: Option<PathBuf>,
+    #[arg(long, value_name = "FILE", help_heading = "Report")]
+    html: Option<PathBuf>,
 
     /// Find the highest rate whose 99th percentile stays within this time, in up to ten runs of 10 s
     /// or of --duration [without a time: 100ms]
-    #[arg(long, value_name = "P99", num_args = 0..=1, default_missing_value = "100ms", value_parser = parse_positive_duration, conflicts_with_all = OTHER_BENCHMARKS, conflicts_with_all = ["rate", "hlog", "unprepared_too", "start_at"], help_heading = "Load")]
-    pub(crate) sweep: Option<Duration>,
+    #[arg(long, value_name = "P99", num_args = 0..=1, default_missing_value = "100ms", value_parser = parse_positive_duration, conflicts_with_all = ["rate", "hlog", "unprepared_too", "start_at"], help_heading = "Load")]
+    sweep: Option<Duration>,
 
     #[command(flatten)]
-    pub(crate) through_clients: clients::Clients,
+    through_clients: clients::Clients,
+}
 
+/// The other benchmarks, and the subcommands for saved reports.
+#[derive(Clone, Debug, Subcommand)]
+enum Task {
+    /// Measure payments between regions, over links with realistic delays
+    World(world::World),
+    /// Replace or upgrade the nodes one at a time under load, while leaders are killed
+    Roll(roll::Roll),
+    /// Compare the latency of payments with and without the worst reads beside them
+    Reads(reads::Reads),
+    /// Erase all nodes under load, restore the cluster, and prove what has survived
+    Drill(drill::Drill),
+    /// Compare the rates of currency exchanges and of plain transfers
+    Exchanges(exchanges::Exchanges),
+    /// Compare small payments with large ones, for which a rule demands copies at three sites
+    Sites(sites::Sites),
     #[command(flatten)]
-    pub(crate) world: world::World,
-
-    #[command(flatten)]
-    pub(crate) roll: roll::Roll,
-
-    #[command(flatten)]
-    pub(crate) reads: reads::Reads,
-
-    #[command(flatten)]
-    pub(crate) drill: drill::Drill,
-
-    #[command(flatten)]
-    pub(crate) exchanges: exchanges::Exchanges,
-
-    #[command(flatten)]
-    pub(crate) sites: sites::Sites,
+    Reports(reports::Task),
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
-    if let Some(task) = &arguments.task {
-        return reports::run(task, output);
+    match &arguments.task {
+        None => load(arguments, &options(arguments)?, output),
+        Some(Task::World(world)) => world::run(world, output),
+        Some(Task::Roll(roll)) => roll::run(roll, output),
+        Some(Task::Reads(reads)) => reads::run(reads, output),
+        Some(Task::Drill(drill)) => drill::run(drill, output),
+        Some(Task::Exchanges(exchanges)) => exchanges::run(exchanges, output),
+        Some(Task::Sites(sites)) => sites::run(sites, output),
+        Some(Task::Reports(task)) => reports::run(task, output),
     }
-    check(arguments)?;
-    world::run(arguments, output).unwrap_or_else(|| measure(arguments, output))
 }
 
-/// Rejects combinations of flags that contradict each other.
-fn check(arguments: &Arguments) -> Result<(), Failure> {
-    let refuse = |cause: String, flags| Err(Failure::new(&usage::VALUES_CONTRADICT, cause, flags));
-    if arguments.replicas.is_multiple_of(2) {
-        let cause = format!(
-            "{} replicas tolerate no more failures than one replica fewer; use an odd number",
-            arguments.replicas
-        );
-        return refuse(cause, "--replicas");
-    }
-    if arguments.warmup > Duration::from_secs(86_400) {
-        return refuse("a warm-up may last a day at most".to_owned(), "--warmup");
-    }
-    if arguments.across > 0 && arguments.groups < 2 {
-        let cause = "cross-group transactions need at least two groups, and there is only one";
-        return refuse(cause.to_owned(), "--across and --groups");
-    }
-    if arguments.clients < arguments.groups && !arguments.roll.roll {
-        let cause = format!(
-            "{} clients leave some of {} groups without load",
-            arguments.clients, arguments.groups
-        );
-        return refuse(cause, "--clients and --groups");
-    }
+/// Converts the flags into the options of the main benchmark.
+fn options(arguments: &Arguments) -> Result<Options, Failure> {
+    let options = arguments.shared.options(true)?;
+    let (clients, groups) = (options.clients, options.groups);
     if let Some(connections) = arguments.connections
-        && (!arguments.clients.is_multiple_of(connections) || connections < arguments.groups)
+        && (!clients.is_multiple_of(connections) || connections < groups)
     {
         let cause = format!(
-            "{connections} connections must divide the {} clients evenly, and each of the {} groups needs one",
-            arguments.clients, arguments.groups
+            "{connections} connections must divide the {clients} clients evenly, and each of the {groups} groups needs one"
         );
-        return refuse(cause, "--clients and --connections");
+        return Err(Failure::new(
+            &usage::VALUES_CONTRADICT,
+            cause,
+            "--clients and --connections",
+        ));
     }
-    Ok(())
-}
-
-/// Converts the flags into the benchmark's options, runs it, and formats its report.
-fn measure(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
-    let options = Options {
-        replicas: arguments.replicas,
-        cores: arguments.cores,
-        groups: arguments.groups,
-        clients: arguments.clients,
+    let fitting = options.rate.filter(|_| arguments.shared.batch.is_none());
+    Ok(Options {
+        batch: fitting.map_or(options.batch, batch_for),
         connections: arguments.connections.unwrap_or(0),
         window: arguments.window.unwrap_or(0),
-        threads: arguments.threads.unwrap_or(0),
-        batch: arguments.batch.unwrap_or(BATCH_MAX),
-        accounts: arguments.accounts,
         zipf: arguments.zipf,
-        across: arguments.across,
-        duration: arguments.duration,
-        warmup: arguments.warmup,
-        rate: arguments.rate.map(|rate| rate as f64),
-        io: driver(arguments.io),
-        data_dir: arguments.data_dir.clone(),
-        seed: arguments.seed,
         hlog: arguments.hlog.clone(),
         repeats: arguments.repeats,
-        reserve: arguments.reserve_transfers,
-        start_flags: start_flags(arguments)?,
-        preallocate: arguments.preallocate,
         unprepared_too: arguments.unprepared_too,
-        argv: (std::env::args_os().map(|word| word.to_string_lossy().into_owned())).collect(),
-        commit: option_env!("QUORATE_COMMIT").map(str::to_owned),
-        ..Options::default()
-    };
-    if arguments.roll.roll {
-        return roll::measure(&arguments.roll, &options, output);
-    }
-    if let Some(transfers) = arguments.reads.reads {
-        return reads::measure(transfers, &options, output);
-    }
-    if arguments.exchanges.exchanges {
-        return exchanges::measure(&options, output);
-    }
-    if arguments.sites.sites {
-        return sites::measure(&options, output);
-    }
-    if arguments.drill.drill {
-        let place = place(arguments)?;
-        return drill::measure(&arguments.drill, &options, place.as_ref(), output);
-    }
-    let fitting = options
-        .rate
-        .filter(|_| arguments.batch.is_none())
-        .map(batch_for);
-    load(
-        arguments,
-        &Options {
-            batch: fitting.unwrap_or(options.batch),
-            ..options
-        },
-        output,
-    )
+        ..options
+    })
 }
 
 /// Runs the main benchmark.
 fn load(arguments: &Arguments, options: &Options, output: Output) -> Result<Answer, Failure> {
     let (clients, place) = (
         arguments.through_clients.load(arguments.random_ids)?,
-        place(arguments)?,
+        store(arguments.cold.clone().flatten())?,
     );
     let page = reports::Page::new(arguments.html.as_deref())?;
     let (mut bar, is_stopped) = (Bar::default(), stopped_by_signals()?);
@@ -363,10 +214,13 @@ fn load(arguments: &Arguments, options: &Options, output: Output) -> Result<Answ
     extras.clients = clients.as_ref();
     let run = match arguments.sweep {
         None => bench::run_in_detail(options, extras, &mut bar).map(|run| (run, None)),
-        Some(goal) => {
-            bench::sweep::run(options, extras, (goal, arguments.batch.is_none()), &mut bar)
-                .map(|sweep| (sweep.report.clone(), Some(sweep)))
-        }
+        Some(goal) => bench::sweep::run(
+            options,
+            extras,
+            (goal, arguments.shared.batch.is_none()),
+            &mut bar,
+        )
+        .map(|sweep| (sweep.report.clone(), Some(sweep))),
     };
     bar.finish();
     let (mut run, sweep) = run.map_err(|error| match is_stopped.load(Ordering::Relaxed) {
@@ -396,29 +250,22 @@ fn load(arguments: &Arguments, options: &Options, output: Output) -> Result<Answ
         &[(name.to_owned(), SavedReport::of(&run))],
         sweep.as_ref(),
     )?;
-    let exit = if run.report.passed() {
-        Exit::Done
-    } else {
-        Exit::Failed
-    };
-    Ok(Answer { text, exit })
+    Ok(verified(text, run.report.passed()))
+}
+
+/// Returns the answer of a benchmark, whose exit code says whether its verification has passed.
+const fn verified(text: String, has_passed: bool) -> Answer {
+    let exit = if has_passed { Exit::Done } else { Exit::Failed };
+    Answer { text, exit }
 }
 
 /// Returns the store that `--cold` names.
-fn place(arguments: &Arguments) -> Result<Option<Location>, Failure> {
+fn store(address: Option<String>) -> Result<Option<Location>, Failure> {
     let wrong = |error: LocationError| Failure::new(&COLD_ADDRESS, error.to_string(), "--cold");
-    let address = arguments.cold.as_ref().and_then(Option::as_deref);
-    address.map(str::parse).transpose().map_err(wrong)
-}
-
-/// Returns the extra flags with which every replica is started.
-fn start_flags(arguments: &Arguments) -> Result<Vec<String>, Failure> {
-    let mut flags = arguments.start_flags.clone();
-    if let Some(keys) = &arguments.keys {
-        crate::keys::provider(keys)?;
-        flags.extend(["--keys".to_owned(), keys.clone()]);
-    }
-    Ok(flags)
+    address
+        .map(|address| address.parse())
+        .transpose()
+        .map_err(wrong)
 }
 
 /// Translates the error of a run, and reports an interruption by a signal as such.
@@ -487,11 +334,11 @@ mod tests {
     #[test]
     fn without_flags_it_is_the_canonical_run() {
         let canonical = arguments(&[]).expect("every flag has a default");
+        let options = options(&canonical).expect("the defaults agree");
         assert_eq!(
-            (canonical.replicas, canonical.batch, canonical.rate),
-            (3, None, None)
+            (options.replicas, options.batch, options.rate),
+            (3, 8_189, None)
         );
-        assert!(check(&canonical).is_ok());
     }
 
     #[test]
@@ -508,10 +355,10 @@ mod tests {
 
     #[test]
     fn flags_without_effect_in_a_world_are_refused() {
-        let world = ["--world", "small", "--regions", "ea,we"];
+        let world = ["world", "--regions", "ea,we"];
         let known = ["--rate", "40", "--replicas", "1", "--duration", "6s"];
         assert!(arguments(&[&world[..], &known].concat()).is_ok());
-        for other in [&["--tls"][..], &["--across", "1"], &["--groups", "2"]] {
+        for other in [&["--with-tls"][..], &["--across", "1"], &["--groups", "2"]] {
             let line = [&world[..], other].concat();
             assert!(arguments(&line).is_err(), "{line:?}");
         }
@@ -527,7 +374,7 @@ mod tests {
             ["--across", "100", "--groups", "1"],
         ] {
             assert!(
-                check(&arguments(&line).expect("each is possible")).is_err(),
+                options(&arguments(&line).expect("each is possible")).is_err(),
                 "{line:?}"
             );
         }

@@ -1,10 +1,10 @@
-//! The subcommands that keep books: `account`, `transfer`, `statement` and `trial-balance`, with the
+//! The subcommands that keep books: `account`, `transfer` and `trial-balance`, with the
 //! flags that they share.
 
 pub(crate) mod account;
-mod booking;
+pub(super) mod booking;
 pub(crate) mod load;
-pub(crate) mod statement;
+mod statement;
 pub(crate) mod transfer;
 pub(crate) mod trial_balance;
 

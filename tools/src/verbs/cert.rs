@@ -58,7 +58,7 @@ pub(crate) enum Action {
         #[arg(long, value_name = "ID", env = "QUORATE_CLUSTER", value_parser = parse_cluster, required_unless_present = "regions")]
         cluster: Option<u64>,
         /// Create certificates for the nodes 1 to N; `quorate cert add node` adds others
-        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(NODES_MAX)), required_unless_present = "regions")]
+        #[arg(long = "node-count", value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(NODES_MAX)), required_unless_present = "regions")]
         nodes: Option<u32>,
         /// Create certificates for the peering ports of these regions instead, with their names in
         /// the map

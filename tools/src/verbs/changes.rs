@@ -58,7 +58,7 @@ pub(crate) struct Arguments {
     pub(crate) nodes: Nodes,
 
     /// Print the changes of all groups and the new accounts, as the HTTP API does
-    #[arg(long, conflicts_with_all = ["ledger", "from"])]
+    #[arg(long, conflicts_with_all = ["ledger", "first"])]
     pub(crate) all: bool,
 
     /// Print the changes of the group that holds this ledger, including its other ledgers [default:
@@ -68,10 +68,10 @@ pub(crate) struct Arguments {
 
     /// Number of the first change to print
     #[arg(long, value_name = "N", default_value_t = 0)]
-    pub(crate) from: u64,
+    pub(crate) first: u64,
 
     /// Continue after the line with this cursor, and fail if the ledger no longer has that change
-    #[arg(long, value_name = "CURSOR", conflicts_with = "from", value_parser = parse_after)]
+    #[arg(long, value_name = "CURSOR", conflicts_with = "first", value_parser = parse_after)]
     after: Option<After>,
 
     /// Maximum number of changes to print [default: all]
@@ -158,7 +158,7 @@ fn print_group(
         arguments,
     };
     let mut left = arguments.count.unwrap_or(u64::MAX);
-    let mut next = cursor.map_or(arguments.from, Cursor::next);
+    let mut next = cursor.map_or(arguments.first, Cursor::next);
     while left > 0 {
         let overlap = u64::from(next > 0);
         let page = feed.read(next - overlap, left.saturating_add(overlap))?;

@@ -1,5 +1,5 @@
-//! `quorate cold` lists and verifies the segments and the backup in the object store, downloads
-//! segments, and changes nothing there. It also lets a cluster go on without old rows that are lost.
+//! The subcommands of `quorate backup` that list, verify and download what is in the object store,
+//! and change nothing there. `accept-loss` lets a cluster go on without old rows that are lost.
 
 mod accept_loss;
 mod backups;
@@ -34,56 +34,41 @@ use crate::choices::Output;
 use crate::failure::Failure;
 use crate::moment::{Typed, parse_moment};
 
-const EXAMPLES: &str = "\
-Examples:
-  quorate cold ls --cold file:///var/lib/quorate/cold
-  quorate cold verify --cold s3://ledger/eu --group 3
-  quorate cold verify --cold s3://ledger/eu --replay --at \"2h ago\"
-  quorate cold fetch --cold s3://ledger/eu --group 3 --index 120000 --to segment.qsg
-
-The credentials for a bucket come from the environment, as for quorate start. The exit code \
-is 3 if something is damaged or missing, or if verify finds nothing. A store that has segments \
-but is no backup fails only with --replay.";
-
-/// Flags of `quorate cold`.
+/// The flags that name an object store, its keys and a group in it.
 #[derive(Clone, Debug, Args)]
-#[command(after_help = EXAMPLES)]
-pub(crate) struct Arguments {
-    #[command(subcommand)]
-    pub(crate) action: Action,
-
+pub(crate) struct StoreFlags {
     /// Address of the object store: file:///folder, s3://bucket/prefix?endpoint=URL&region=NAME,
     /// gs://bucket/prefix or az://account/container/prefix
-    #[arg(long, global = true, value_name = "ADDRESS", env = "QUORATE_COLD")]
-    pub(crate) cold: Option<String>,
+    #[arg(long, value_name = "ADDRESS", env = "QUORATE_COLD")]
+    cold: Option<String>,
 
     /// Key file, if the nodes encrypt objects with --cold-keys
-    #[arg(long, global = true, value_name = "FILE", env = "QUORATE_COLD_KEYS")]
-    pub(crate) cold_keys: Option<PathBuf>,
+    #[arg(long, value_name = "FILE", env = "QUORATE_COLD_KEYS")]
+    cold_keys: Option<PathBuf>,
 
     /// Key provider (file:PATH or command:PROGRAM), if the nodes encrypt objects with --keys
     #[arg(
         long,
-        global = true,
         value_name = "PROVIDER",
         env = "QUORATE_KEYS",
         hide_env_values = true
     )]
-    pub(crate) keys: Option<String>,
+    keys: Option<String>,
 
     /// Use only this group [default: all groups]
-    #[arg(long, global = true, value_name = "N")]
-    pub(crate) group: Option<u64>,
+    #[arg(long, value_name = "N")]
+    group: Option<u64>,
 }
 
-/// The subcommands of `quorate cold`.
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum Action {
     /// List the segments and states, the times that can be restored, and an estimate of how long a
     /// restore takes
-    Ls,
+    Ls(StoreFlags),
     /// Read every segment, state, moment and file of old history, and check it against its checksums and its name
     Verify {
+        #[command(flatten)]
+        store: StoreFlags,
         /// Check encrypted objects only by their checksums, which detects damage but not forgery
         #[arg(long)]
         without_keys: bool,
@@ -97,32 +82,44 @@ pub(crate) enum Action {
     },
     /// Download one sealed segment into a file
     Fetch {
+        #[command(flatten)]
+        store: StoreFlags,
         /// Any log index that the segment contains
         #[arg(long, value_name = "INDEX")]
         index: u64,
         /// The file to write, which must not exist yet
         #[arg(long, value_name = "FILE")]
-        to: PathBuf,
+        out: PathBuf,
     },
     /// Show the old rows that no node and no store has, and give them up, so that the cluster has a
     /// backup again
     AcceptLoss(accept_loss::Arguments),
 }
 
-pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
-    let address = (arguments.cold.as_deref().unwrap_or_default(), "--cold");
-    let (cold_keys, keys) = (arguments.cold_keys.as_deref(), arguments.keys.as_deref());
-    let open = || Session::with_keys(address, cold_keys, keys);
-    match &arguments.action {
-        Action::Ls => open()?.list(arguments.group, output),
-        Action::AcceptLoss(own) => accept_loss::run(own, arguments.group, output),
+impl StoreFlags {
+    fn open(&self) -> Result<Session, Failure> {
+        let address = self.cold.as_deref().unwrap_or_default();
+        Session::with_keys(
+            address,
+            "--cold",
+            self.cold_keys.as_deref(),
+            self.keys.as_deref(),
+        )
+    }
+}
+
+pub(crate) fn run(action: &Action, output: Output) -> Result<Answer, Failure> {
+    match action {
+        Action::Ls(store) => store.open()?.list(store.group, output),
+        Action::AcceptLoss(arguments) => accept_loss::run(arguments, output),
         Action::Verify {
+            store,
             without_keys,
             replay,
             at,
         } => {
-            let mut session = open()?;
-            let (group, at) = (arguments.group, at.as_ref().map(replay::time).transpose()?);
+            let mut session = store.open()?;
+            let (group, at) = (store.group, at.as_ref().map(replay::time).transpose()?);
             if *replay {
                 // A time that is not kept is refused before the whole store is read.
                 session.route(at, group, &BTreeSet::new())?;
@@ -135,15 +132,15 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
             }
             Ok(Answer::looked(report.text(output), report.intact))
         }
-        Action::Fetch { index, to } => {
-            let group = arguments.group.ok_or_else(|| {
+        Action::Fetch { store, index, out } => {
+            let group = store.group.ok_or_else(|| {
                 Failure::new(
                     &crate::catalogue::usage::COMMAND_LINE,
                     "fetch needs the group that the index belongs to",
                     "--group",
                 )
             })?;
-            open()?.fetch(group, *index, to, output)
+            store.open()?.fetch(group, *index, out, output)
         }
     }
 }
@@ -224,7 +221,8 @@ impl Session {
     /// Opens the store at an address, which the given flag has named, with the keys of `--cold-keys`
     /// or else those of `--keys`.
     pub(super) fn with_keys(
-        (address, flag): (&str, &str),
+        address: &str,
+        flag: &str,
         cold_keys: Option<&Path>,
         keys: Option<&str>,
     ) -> Result<Self, Failure> {
@@ -345,7 +343,7 @@ impl Session {
                 .segments
                 .extend(stored.map(|stored| line(stored, None)));
         }
-        self.conclude(&mut report, (&groups, group), Depth::Listed)?;
+        self.conclude(&mut report, &groups, group, Depth::Listed)?;
         Ok(Answer::looked(
             report.text(output),
             report.intact || report.empty,
@@ -356,11 +354,13 @@ impl Session {
     fn conclude(
         &mut self,
         report: &mut Report,
-        groups: (&[u64], Option<u64>),
+        groups: &[u64],
+        only: Option<u64>,
         depth: Depth,
     ) -> Result<(), Failure> {
         let lost = report.lost();
-        let backup = self.run(async |store| Backup::examine(store, groups, depth, lost).await);
+        let backup =
+            self.run(async |store| Backup::examine(store, groups, only, depth, lost).await);
         let backup = backup.map_err(|error| self.refusal(error))?;
         let are_whole = report.segments.iter().all(|line| line.damage.is_none());
         report.empty = report.segments.is_empty() && backup.is_empty() && !backup.is_damaged();
@@ -477,7 +477,7 @@ impl Session {
             true => Depth::Checksums,
             false => Depth::Hashes,
         };
-        self.conclude(&mut report, (&groups, group), depth)?;
+        self.conclude(&mut report, &groups, group, depth)?;
         Ok(report)
     }
 

@@ -50,7 +50,7 @@ pub(crate) struct Arguments {
 
     /// How long to watch for interruptions of a busy core
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = parse_positive_duration)]
-    pub(crate) watch: Duration,
+    pub(crate) duration: Duration,
 
     /// Addresses of other nodes (the port of core 0) that must be reachable
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
@@ -75,7 +75,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         data_dir: arguments.data_dir.clone(),
         io: arguments.io,
         cores: arguments.cores.unwrap_or_else(available_cores),
-        watch: arguments.watch,
+        watch: arguments.duration,
         peers: arguments.peers.clone(),
         cluster: arguments.cluster,
         tls: tls.transpose()?,

@@ -264,10 +264,10 @@ fn unknown(name: &str) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use std::ffi::OsString;
+    use clap::Parser;
 
     use super::*;
-    use crate::arguments::{Cli, Reading};
+    use crate::arguments::Cli;
 
     #[test]
     fn every_example_is_a_line_that_the_binary_understands() {
@@ -279,8 +279,7 @@ mod tests {
                 .collect();
             assert!(!commands.is_empty(), "{} shows nothing", topic.name);
             for command in commands {
-                let line = command.split_whitespace().map(OsString::from);
-                assert!(matches!(Cli::read(line), Reading::Verb(_)), "{command}");
+                Cli::try_parse_from(command.split_whitespace()).expect(command);
             }
         }
     }

@@ -45,7 +45,7 @@ no node is asked, and the ledger is rebuilt in a temporary folder (see TMPDIR)."
 pub(crate) struct Arguments {
     /// Folder for the Parquet files; it is created if it is missing
     #[arg(long, value_name = "DIR", value_parser = parse_folder)]
-    to: PathBuf,
+    out: PathBuf,
 
     /// Keep the files up to date until the command is stopped
     #[arg(long)]
@@ -53,7 +53,7 @@ pub(crate) struct Arguments {
 
     /// Pause between two updates of --follow
     #[arg(long, requires = "follow", value_name = "TIME", default_value = "1m", value_parser = parse_positive_duration)]
-    every: Duration,
+    interval: Duration,
 
     /// Name of this machine's site, which the rules must list if they list sites
     #[arg(long, value_name = "TEXT", env = "QUORATE_LOCATION")]
@@ -61,8 +61,8 @@ pub(crate) struct Arguments {
 
     /// Read the backup in this object store, and not the nodes: file:///folder,
     /// s3://bucket/prefix?endpoint=URL&region=NAME, gs://bucket/prefix or az://account/container/prefix
-    #[arg(long, value_name = "ADDRESS")]
-    from: Option<String>,
+    #[arg(long, value_name = "STORE")]
+    store: Option<String>,
 
     /// Key file, if the nodes encrypt objects with --cold-keys
     #[arg(long, value_name = "FILE", env = "QUORATE_COLD_KEYS")]
@@ -120,7 +120,7 @@ struct Run<'a> {
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let style = ProgressStyle::with_template("exporting {msg}: {human_pos} rows");
     let start = || {
-        let export = Export::open(&arguments.to).map_err(|error| failure(&error, arguments))?;
+        let export = Export::open(&arguments.out).map_err(|error| failure(&error, arguments))?;
         Ok(Run {
             arguments,
             export,
@@ -129,7 +129,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
             has_warned_of_keys: false,
         })
     };
-    let report = match &arguments.from {
+    let report = match &arguments.store {
         None => {
             let mut client = arguments.nodes.client(arguments.timeout)?;
             let groups = client.layout().groups;
@@ -141,7 +141,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         Some(address) => {
             let (cold_keys, keys) = (arguments.cold_keys.as_deref(), arguments.keys.as_deref());
             let mut backup = Backup {
-                session: Session::with_keys((address, "--from"), cold_keys, keys)?,
+                session: Session::with_keys(address, "--from", cold_keys, keys)?,
                 copies: BTreeMap::new(),
                 folder: temporary_folder()?,
                 history: None,
@@ -150,7 +150,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         }
     };
     let text = formatted(output, &report, |report| {
-        let (accounts, to) = (count(report.accounts, "account"), arguments.to.display());
+        let (accounts, to) = (count(report.accounts, "account"), arguments.out.display());
         let transfers = count(report.transfers, "new transfer");
         let mut text = format!("wrote {transfers} and {accounts} to {to}\n");
         text.extend(report.rows_lost.iter().map(|(group, rows)| {
@@ -179,7 +179,7 @@ impl Run<'_> {
         update(&mut self)?;
         while self.arguments.follow {
             self.bar.set_message("is up to date");
-            thread::park_timeout(self.arguments.every);
+            thread::park_timeout(self.arguments.interval);
             match update(&mut self) {
                 Err(failure)
                     if failure.is(&cluster::NOBODY_ANSWERS)
@@ -351,7 +351,7 @@ fn failure(error: &ExportError, arguments: &Arguments) -> Failure {
         }
         ExportError::Source(_) => {
             let cause = "the folder has transfers that the ledger lacks";
-            Failure::new(&disk::READER_AHEAD, cause, place(&arguments.to)).with_fix(vec![
+            Failure::new(&disk::READER_AHEAD, cause, place(&arguments.out)).with_fix(vec![
                 "if the ledger was restored, or the folder is another cluster's: export into an empty folder".to_owned(),
                 "if the folder was exported from the nodes a moment ago: wait for the backup to catch up".to_owned(),
             ])
@@ -359,7 +359,7 @@ fn failure(error: &ExportError, arguments: &Arguments) -> Failure {
         _ => Failure::new(
             &disk::EXPORT_FAILED,
             error.to_string(),
-            place(&arguments.to),
+            place(&arguments.out),
         ),
     }
 }

@@ -36,7 +36,7 @@ pub(crate) struct Arguments {
 
     /// Index of the first entry
     #[arg(long, value_name = "INDEX", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
-    pub(crate) from: u64,
+    pub(crate) index: u64,
 
     /// Maximum number of entries
     #[arg(long, value_name = "N", default_value_t = 100)]
@@ -88,7 +88,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         group: arguments.group,
         entries: Vec::new(),
         gaps: Vec::new(),
-        next: arguments.from,
+        next: arguments.index,
         applied: 0,
     };
     while (report.entries.len() as u64) < arguments.count {

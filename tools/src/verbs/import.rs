@@ -67,7 +67,7 @@ const DIFFERING_MAX: usize = 10;
 pub(crate) struct Arguments {
     /// Addresses of all TigerBeetle replicas, in the order of their own --addresses
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', required = true)]
-    pub(crate) from: Vec<Place>,
+    pub(crate) source: Vec<Place>,
 
     /// Id of the TigerBeetle cluster
     #[arg(long, value_name = "ID")]
@@ -106,11 +106,11 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     let client = u128::from(SystemClock.wall()) << 32 | u128::from(std::process::id());
     let mut options = Options::new(arguments.from_cluster, client, || SystemClock.now().0);
     options.timeout = arguments.timeout;
-    let source = Client::connect(&arguments.from, options);
+    let source = Client::connect(&arguments.source, options);
     let mut import = Import {
-        source: source.map_err(|error| silent(&arguments.from, &error))?,
+        source: source.map_err(|error| silent(&arguments.source, &error))?,
         target,
-        from: &arguments.from,
+        from: &arguments.source,
         said_at: None,
         total: 0,
         rules: RulesTrial::default(),

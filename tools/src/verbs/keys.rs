@@ -62,7 +62,7 @@ enum Action {
 
         /// The previous key provider, when changing to the one that --keys names
         #[arg(long, value_name = "PROVIDER")]
-        from: Option<String>,
+        previous_keys: Option<String>,
     },
     /// Check that the provider's keys decrypt everything, before you destroy older keys
     Check(Targets),
@@ -104,9 +104,12 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
                 }
             }))
         }
-        Action::Rotate { targets, from } => {
+        Action::Rotate {
+            targets,
+            previous_keys,
+        } => {
             let mut provider = keys::provider(&targets.keys)?;
-            if let Some(former) = from {
+            if let Some(former) = previous_keys {
                 provider = provider.replacing(keys::provider(former)?);
             }
             visit(targets, provider, true, output)

@@ -32,7 +32,7 @@ safely be interrupted and run again.";
 
 /// Flags of `quorate members`.
 #[derive(Clone, Debug, Args)]
-#[command(after_help = EXAMPLES, mut_arg("addresses", |flag| flag.visible_alias("at")))]
+#[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     nodes: Nodes,

@@ -57,7 +57,7 @@ pub(crate) struct Arguments {
 
     /// Export the node's slowest recent requests as a Chrome trace instead
     #[arg(long, conflicts_with = "duration")]
-    slow_requests: bool,
+    slowest: bool,
 
     /// The file to write [default: quorate-profile.svg, or quorate-trace.json]
     #[arg(long, value_name = "FILE")]
@@ -73,14 +73,14 @@ fn parse_seconds(text: &str) -> Result<u64, String> {
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let port = Port::of(arguments)?;
-    let usual = if arguments.slow_requests {
+    let usual = if arguments.slowest {
         "quorate-trace.json"
     } else {
         "quorate-profile.svg"
     };
     let path = arguments.out.clone().unwrap_or_else(|| usual.into());
     let out = OutFile::new(&path, "--out")?;
-    let (text, (field, number), content) = match arguments.slow_requests {
+    let (text, (field, number), content) = match arguments.slowest {
         true => trace(&port)?,
         false => profile(&port, arguments.duration, &path)?,
     };

@@ -34,7 +34,7 @@ pub(crate) struct Arguments {
     /// Addresses of the nodes' TigerBeetle gateways (`quorate start --tigerbeetle`). Any order
     /// works, but the order of `quorate format --nodes` saves a network hop
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', required = true)]
-    pub(crate) to: Vec<Place>,
+    pub(crate) gateways: Vec<Place>,
 
     /// Folder with a client certificate, which `quorate cert add client` creates
     #[arg(long, value_name = "DIR", env = "QUORATE_TLS")]
@@ -71,12 +71,12 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         let place = arguments.tls.display().to_string();
         return Err(Failure::new(&cluster::CERTIFICATE, cause, place).with_fix(fix));
     }
-    if usize::from(u16::MAX - arguments.listen.port()) < arguments.to.len() {
+    if usize::from(u16::MAX - arguments.listen.port()) < arguments.gateways.len() {
         let cause = "the proxy needs one port for each node, and there are too few above this one";
         return Err(Failure::new(&usage::VALUES_CONTRADICT, cause, place));
     }
     let users = LocalUsers::new(&arguments.user);
-    let relay = Relay::open(arguments.listen, &arguments.to, tls, users);
+    let relay = Relay::open(arguments.listen, &arguments.gateways, tls, users);
     let relay =
         relay.map_err(|error| Failure::new(&cluster::CANNOT_LISTEN, error.to_string(), &*place))?;
     let addresses = relay.addresses().to_vec();

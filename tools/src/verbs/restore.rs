@@ -47,7 +47,7 @@ pub(crate) struct Arguments {
     /// The old cluster's store: file:///folder, s3://bucket/prefix?endpoint=URL&region=NAME,
     /// gs://bucket/prefix or az://account/container/prefix
     #[arg(long, value_name = "STORE", required_unless_present = "take_over")]
-    from: Option<String>,
+    store: Option<String>,
 
     /// Time to restore, such as 2026-12-20T02:00:00Z or "10m ago"; a day or a minute means its end
     /// [default: the newest moment]
@@ -83,8 +83,10 @@ pub(crate) struct Arguments {
     #[arg(long)]
     in_place: bool,
 
-    /// Restore in place although old transfers are lost for good; `quorate cold accept-loss` then
-    /// lets the new cluster do without them
+    /// Finish an --in-place restore even if some old transfers are missing from the store or cannot
+    /// be read. The balances are still right, but lookups and statements lack those transfers, and a
+    /// repeated one could be paid twice. After the start, `quorate backup accept-loss` lists them
+    /// and gives them up
     #[arg(long, requires = "in_place")]
     accept_loss: bool,
 
@@ -230,7 +232,7 @@ fn options(arguments: &Arguments) -> Result<RestoreOptions, Failure> {
             .map_err(|error| failure(&error, &dir.display().to_string()))?,
         false => RestoreOptions::new(dir, "", 0, 0, Vec::new()),
     };
-    options.from = arguments.from.clone().unwrap_or(options.from);
+    options.from = arguments.store.clone().unwrap_or(options.from);
     options.cluster = arguments.cluster.unwrap_or(options.cluster);
     options.node = arguments.node.unwrap_or(options.node);
     if !arguments.nodes.is_empty() {
@@ -275,7 +277,7 @@ fn other_nodes(arguments: &Arguments, options: &RestoreOptions, origin: Origin) 
     let text = |path: &PathBuf| path.display().to_string();
     let is_whole = !arguments.take_over;
     let flags = [
-        ("--from", arguments.from.clone()),
+        ("--from", arguments.store.clone()),
         (
             "--from-cluster",
             is_whole.then(|| origin.cluster.to_string()),

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use api::Api;
-use clap::Args;
+use clap::{Arg, Args, Command};
 use cold::location::Location;
 use engine::addresses::place::Place;
 use engine::archive::{Compression, Retention};
@@ -51,6 +51,10 @@ Examples:
 The data folder records the node's id and the addresses of all nodes. Use --nodes for addresses \
 that have changed since it was formatted. SIGTERM or SIGINT stops the node. No acknowledged write \
 is lost even if the node is killed.";
+
+/// The flags that `quorate start -h` shows.
+const USUAL_FLAGS: &str =
+    "data-dir config io cpus listen tls keys cold http tigerbeetle admin lost-disk";
 
 /// Flags of `quorate start`.
 #[derive(Clone, Debug, Args)]
@@ -302,6 +306,21 @@ pub(crate) struct Arguments {
 
     #[command(flatten)]
     pub(crate) operation: operation::Operation,
+}
+
+/// Hides all but the usual flags if the command is `start`. With clap's own `hide_short_help`, `--help`
+/// would get a layout of twice the length.
+pub(crate) fn with_short_help(command: Command) -> Command {
+    if command.get_name() != "start" {
+        return command;
+    }
+    let hide_unusual = |flag: Arg| {
+        let is_usual = (USUAL_FLAGS.split(' ')).any(|usual| flag.get_long() == Some(usual));
+        flag.hide(!is_usual)
+    };
+    let examples = Vec::from_iter(EXAMPLES.lines().take(4)).join("\n");
+    let notes = "These are the usual flags. `quorate start --help` lists all.";
+    (command.mut_args(hide_unusual)).after_help(format!("{examples}\n\n{notes}"))
 }
 
 pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {

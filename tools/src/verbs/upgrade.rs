@@ -25,7 +25,7 @@ you run this command. Afterwards the cluster refuses nodes with the older versio
 
 /// Flags of `quorate upgrade`.
 #[derive(Clone, Debug, Args)]
-#[command(after_help = EXAMPLES, mut_arg("addresses", |flag| flag.visible_alias("at")))]
+#[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     nodes: Nodes,

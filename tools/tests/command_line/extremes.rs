@@ -23,28 +23,25 @@ const U64_MAX: &str = "18446744073709551615";
 /// environment. Commands that would run for long lack a file, and end after they have checked their
 /// flags.
 const NEEDS: &str = "\
-balance: 1
-bench: --data-dir=file/none
-cert new: --domain=bank.example --nodes=1
+backup fetch: --cold=STORE --group=0 --index=1 --out=fetched
+backup ls: --cold=STORE
+backup verify: --cold=STORE
+bench reads: --transfers=1
+cert new: --domain=bank.example --node-count=1
 cert renew: none
 cert revoke: none
-cold fetch: --cold=STORE --group=0 --index=1 --to=fetched
-cold ls: --cold=STORE
-cold verify: --cold=STORE
+cluster members: --dry-run
+cluster upgrade: --dry-run
 config: check
-credit: --ledger=1 --account=1 --set=1
-doctor: --data-dir=none --watch=1ms
+debug history: --count=1
+doctor: --data-dir=none --duration=1ms
 format: --data-dir=new --cluster=5 --node=1 --nodes=1=127.0.0.1:1 --segment=4MiB
-history: --count=1
-import: --from=ADDRESS --from-cluster=5 --tls=none
 keys check: --keys=file:file
 keys rotate: --keys=file:file
-members: --dry-run
-proxy: --to=ADDRESS --tls=none
-upgrade: --dry-run";
+proxy: --gateways=ADDRESS --tls=none";
 
-/// The flags whose purpose is to wait for as long as their value says.
-const WAITING: [&str; 1] = ["--watch"];
+/// The commands with a flag whose purpose is to wait for as long as its value says.
+const WAITING: [[&str; 2]; 2] = [["doctor", "--duration"], ["status", "--watch"]];
 
 /// Returns the extreme values for a flag whose value has this name in the help.
 fn extremes(kind: &str) -> &'static [&'static str] {
@@ -64,7 +61,12 @@ fn extremes(kind: &str) -> &'static [&'static str] {
 /// Returns the arguments of a command and of the commands below it: the command, the flag or nothing
 /// for a positional argument, and the name of the value.
 fn arguments(verb: &str) -> Vec<[String; 3]> {
-    let help = quorate(&format!("{verb} -h")).stdout;
+    // The short help has the simpler layout, but that of `start` lacks most flags.
+    let help = quorate(&format!(
+        "{verb} {}",
+        if verb == "start" { "--help" } else { "-h" }
+    ))
+    .stdout;
     let (mut found, mut heading) = (Vec::new(), "");
     for line in help.lines() {
         let first = line.split_whitespace().next().unwrap_or_default();
@@ -117,9 +119,9 @@ fn no_value_of_any_flag_causes_a_panic_or_reaches_the_terminal_unescaped() {
     create_accounts(&mut client(&lone(address), 1));
     let mut all = arguments("");
     assert!(all.len() > 150, "{all:?}");
-    all.retain(|[verb, flag, _]| verb != "start" && !WAITING.contains(&&**flag));
+    all.retain(|[verb, flag, _]| verb != "start" && !WAITING.contains(&[verb, flag]));
     // With a folder that it can create, the benchmark would run.
-    all.retain(|[verb, flag, _]| verb != "bench" || flag != "--data-dir");
+    all.retain(|[verb, flag, _]| !verb.starts_with("bench") || flag != "--data-dir");
     let try_one = |[verb, flag, _]: &[String; 3], value: &str| {
         let dir = tempfile::tempdir_in(base.path()).expect("a folder");
         fs::write(dir.path().join("file"), "").expect("a file");
@@ -146,6 +148,7 @@ fn no_value_of_any_flag_causes_a_panic_or_reaches_the_terminal_unescaped() {
         });
         command
             .env("QUORATE_CLUSTER", "5")
+            .env("QUORATE_BENCH_DIR", "file/none")
             .env("QUORATE_DATA_DIR", &stopped);
         command.env("QUORATE_ADDRESSES", address.to_string());
         let fault = fault(&run(command, dir.path()))?;
@@ -253,7 +256,7 @@ fn a_word_that_is_not_utf8_and_json_are_harmless_too() {
     let mut bench = command("bench --data-dir /dev/null/none --hlog");
     bench.arg(OsStr::from_bytes(b"\xff"));
     assert_eq!(fault(&run(bench, base.path())), None);
-    let mut inspect = command("inspect --output json --data-dir");
+    let mut inspect = command("debug inspect --output json --data-dir");
     inspect.arg(HOSTILE);
     let output = run(inspect, base.path());
     assert_eq!(fault(&output), None);
@@ -291,8 +294,8 @@ fn an_endless_or_overlong_file_is_refused_with_its_limit() {
             "1 MiB",
         ),
         (start, "64 KiB"),
-        ("bench --world w --regions a,b", "64 MiB"),
-        ("inspect segment /dev/zero", "256 MiB"),
+        ("bench world --world w --regions a,b", "64 MiB"),
+        ("debug inspect segment /dev/zero", "256 MiB"),
     ] {
         let said = String::from_utf8(run(command(line), base).stderr).expect("text");
         assert!(

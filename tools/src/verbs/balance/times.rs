@@ -29,7 +29,7 @@ impl Times {
         };
         let (at, from) = (
             resolve("--at", &arguments.at)?,
-            resolve("--from", &arguments.from)?,
+            resolve("--from", &arguments.since)?,
         );
         let before = resolve("--before", &arguments.before)?;
         let last = resolve("--to", &arguments.to)?.map(|to| to.last);
@@ -88,7 +88,7 @@ fn zone(arguments: &Arguments, usual: &TimeZone, ends: [u64; 2]) -> Result<TimeZ
     }
     let typed = [
         &arguments.at,
-        &arguments.from,
+        &arguments.since,
         &arguments.to,
         &arguments.before,
     ];

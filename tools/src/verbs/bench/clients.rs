@@ -9,7 +9,6 @@ use engine::addresses::place::Place;
 use engine::clock::SystemClock;
 use jiff::tz::TimeZone;
 
-use super::OTHER_BENCHMARKS;
 use crate::catalogue::usage;
 use crate::failure::Failure;
 use crate::moment::{SECOND, Typed, display_instant, parse_moment};
@@ -33,30 +32,29 @@ const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Workload {
-    /// Transfers between accounts without limits
     Plain,
-    /// Random ids, skewed accounts, holds and their posts, fees, exchanges, balance reads and statements
     Bank,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Protocol {
-    /// Quorate's ledger client
     Native,
-    /// TigerBeetle's protocol, through the nodes' gateways
     Tigerbeetle,
 }
 
 /// Flags of the load through clients. None has an environment variable, so that a cluster is never loaded by accident.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Through clients")]
-#[command(group = ArgGroup::new("as_clients").args(["workload", "protocol", "addresses"]).multiple(true).conflicts_with_all(UNHEEDED).conflicts_with_all(OTHER_BENCHMARKS))]
+#[command(group = ArgGroup::new("as_clients").args(["workload", "protocol", "addresses"]).multiple(true).conflicts_with_all(UNHEEDED))]
 pub(crate) struct Clients {
-    /// Send this mix of requests through clients, as applications do [default: plain]
+    /// Send this mix of requests through clients, as applications do: plain has transfers between
+    /// accounts without limits, and bank has random ids, skewed accounts, holds and their posts, fees,
+    /// exchanges, balance reads and statements [default: plain]
     #[arg(long, value_enum)]
     workload: Option<Workload>,
 
-    /// Send the load through clients of this kind [default: native]
+    /// Send the load through Quorate's ledger client, or in TigerBeetle's protocol through the nodes'
+    /// gateways [default: native]
     #[arg(long, value_enum)]
     protocol: Option<Protocol>,
 

@@ -1,79 +1,69 @@
-//! `quorate bench --drill` restores a cluster from its backup, and proves what has survived.
+//! `quorate bench drill` restores a cluster from its backup, and proves what has survived.
 
 use std::time::Duration;
 
-use bench::Options;
 use bench::drill::page::Targets;
 use clap::Args;
-use cold::location::Location;
 
-use super::{failure, stopped_by_signals};
-use crate::answer::{Answer, Exit, formatted};
+use super::shared::{Benchmark, Taken};
+use super::{failure, stopped_by_signals, store, verified};
+use crate::answer::{Answer, formatted};
 use crate::choices::Output;
 use crate::failure::Failure;
 use crate::quantity::parse_duration;
 
-/// The flags that have no effect on a drill, and therefore conflict with `--drill`.
-const UNHEEDED: [&str; 15] = [
-    "world",
-    "roll",
-    "reads",
-    "tls",
-    "keys",
-    "scrape",
-    "connections",
-    "window",
-    "zipf",
-    "random_ids",
-    "warmup",
-    "threads",
-    "unprepared_too",
-    "repeats",
-    "hlog",
-];
+const EXAMPLES: &str = "\
+Examples:
+  quorate bench drill
+  quorate bench drill --cold s3://ledger/drills --moments 20";
 
-/// Flags of a drill.
+/// Flags of `quorate bench drill`.
 #[derive(Clone, Debug, Args)]
-#[command(next_help_heading = "Disaster drill")]
-pub(crate) struct Drill {
-    /// Kill all nodes under load, erase their disks, restore the cluster from --cold, and prove
-    /// what has survived. The defaults become --rate 50000 --groups 4 --across 250 --batch 200
-    /// --clients 32
-    #[arg(long, conflicts_with_all = UNHEEDED)]
-    pub(super) drill: bool,
+#[command(after_help = EXAMPLES)]
+#[command(mut_arg("groups", |flag| flag.default_value("4")))]
+#[command(mut_arg("clients", |flag| flag.default_value("32")))]
+#[command(mut_arg("across", |flag| flag.default_value("250")))]
+#[command(mut_arg("batch", |flag| flag.default_value("200").help("Number of transfers per batch")))]
+#[command(mut_arg("rate", |flag| flag.help("Offered load in transfers per second [default: 50000]")))]
+pub(super) struct Drill {
+    /// Back up to a new folder or prefix in this object store, and leave the objects in a bucket
+    /// [default: a temporary folder]
+    #[arg(long, value_name = "ADDRESS")]
+    cold: Option<Option<String>>,
 
     /// The drill fails if it loses the transfers of more than this time
-    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse_duration, requires = "drill")]
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse_duration)]
     loss_max: Duration,
 
     /// The drill fails if the restored cluster does not serve within this time
-    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_duration, requires = "drill")]
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_duration)]
     recovery_max: Duration,
 
     /// Instead of erasing the cluster, kill leaders and take the store away during the load, and
     /// then restore this many random times
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000), requires = "drill", conflicts_with_all = ["loss_max", "recovery_max"])]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000), conflicts_with_all = ["loss_max", "recovery_max"])]
     moments: Option<u32>,
+
+    #[command(flatten)]
+    shared: Taken<Drill>,
 }
 
-pub(super) fn measure(
-    drill: &Drill,
-    options: &Options,
-    place: Option<&Location>,
-    output: Output,
-) -> Result<Answer, Failure> {
-    let stopped = stopped_by_signals()?;
+impl Benchmark for Drill {
+    const TAKES: &'static str = "io data-dir start-flag reserve-transfers preallocate \
+        replicas cores groups clients batch accounts across rate duration seed";
+}
+
+pub(super) fn run(drill: &Drill, output: Output) -> Result<Answer, Failure> {
+    let (options, stopped) = (drill.shared.options()?, stopped_by_signals()?);
+    let store = store(drill.cold.clone().flatten())?;
     let targets = Targets::new(drill.loss_max, drill.recovery_max);
     let report = match drill.moments {
-        None => bench::drill::erase(options, place, targets, &stopped),
-        Some(moments) => bench::drill::travel(options, place, moments, &stopped),
+        None => bench::drill::erase(&options, store.as_ref(), targets, &stopped),
+        Some(moments) => bench::drill::travel(&options, store.as_ref(), moments, &stopped),
     };
     let report = report.map_err(|error| failure(&error, &stopped))?;
-    let text = formatted(output, &report, ToString::to_string);
-    let exit = if report.passed() {
-        Exit::Done
-    } else {
-        Exit::Failed
-    };
-    Ok(Answer { text, exit })
+    Ok(verified(
+        formatted(output, &report, ToString::to_string),
+        report.passed(),
+    ))
 }

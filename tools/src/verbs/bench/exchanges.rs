@@ -1,56 +1,47 @@
-//! `quorate bench --exchanges` compares currency exchanges over two groups with plain transfers.
+//! `quorate bench exchanges` compares currency exchanges over two groups with plain transfers.
 
 use std::sync::Arc;
 
-use bench::Options;
 use bench::progress::{Bar, Progress};
 use clap::Args;
 
-use super::{failure, stopped_by_signals};
-use crate::answer::{Answer, Exit, formatted};
+use super::shared::{Benchmark, Taken};
+use super::{failure, stopped_by_signals, verified};
+use crate::answer::{Answer, formatted};
 use crate::choices::Output;
 use crate::failure::Failure;
 
-/// The flags that the exchanges would not heed, and that therefore conflict with `--exchanges`.
-const UNHEEDED: [&str; 16] = [
-    "world",
-    "roll",
-    "reads",
-    "drill",
-    "tls",
-    "cold",
-    "scrape",
-    "connections",
-    "window",
-    "zipf",
-    "random_ids",
-    "across",
-    "rate",
-    "unprepared_too",
-    "repeats",
-    "hlog",
-];
+const EXAMPLES: &str = "\
+Examples:
+  quorate bench exchanges --duration 10s
 
-/// Flags of the benchmark of exchanges.
+It measures plain transfers first, and then batches of exchanges in both directions.";
+
+/// Flags of `quorate bench exchanges`.
 #[derive(Clone, Debug, Args)]
-#[command(next_help_heading = "Exchanges")]
-pub(crate) struct Exchanges {
-    /// Measure plain transfers, then batches of currency exchanges in both directions, and compare
-    /// their rates. The default is one replica with two groups
-    #[arg(long, conflicts_with_all = UNHEEDED)]
-    pub(super) exchanges: bool,
+#[command(after_help = EXAMPLES)]
+#[command(mut_arg("replicas", |flag| flag.default_value("1")))]
+#[command(mut_arg("groups", |flag| flag.default_value("2")))]
+#[command(mut_arg("batch", |flag| flag.help("Number of transfers per batch [default: 8189]")))]
+pub(super) struct Exchanges {
+    #[command(flatten)]
+    shared: Taken<Exchanges>,
 }
 
-pub(super) fn measure(options: &Options, output: Output) -> Result<Answer, Failure> {
-    let (mut bar, stopped) = (Bar::default(), stopped_by_signals()?);
+impl Benchmark for Exchanges {
+    const TAKES: &'static str = "io data-dir start-flag reserve-transfers preallocate \
+        replicas cores groups keys clients batch accounts duration warmup seed threads";
+}
+
+pub(super) fn run(exchanges: &Exchanges, output: Output) -> Result<Answer, Failure> {
+    let (options, stopped) = (exchanges.shared.options()?, stopped_by_signals()?);
+    let mut bar = Bar::default();
     bar.stopped_by(Arc::clone(&stopped));
-    let report = bench::exchanges::run(options, &mut bar, &stopped);
+    let report = bench::exchanges::run(&options, &mut bar, &stopped);
     bar.finish();
     let report = report.map_err(|error| failure(&error, &stopped))?;
-    let text = formatted(output, &report, ToString::to_string);
-    let exit = match report.faults.is_empty() {
-        true => Exit::Done,
-        false => Exit::Failed,
-    };
-    Ok(Answer { text, exit })
+    Ok(verified(
+        formatted(output, &report, ToString::to_string),
+        report.faults.is_empty(),
+    ))
 }

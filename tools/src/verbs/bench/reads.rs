@@ -1,57 +1,42 @@
-//! `quorate bench --reads` measures payments with and without the worst reads beside them.
+//! `quorate bench reads` measures payments with and without the worst reads beside them.
 
-use bench::Options;
 use clap::Args;
 
-use super::{failure, stopped_by_signals};
-use crate::answer::{Answer, Exit, formatted};
+use super::shared::{Benchmark, Taken};
+use super::{failure, stopped_by_signals, verified};
+use crate::answer::{Answer, formatted};
 use crate::choices::Output;
 use crate::failure::Failure;
 
-/// The flags that have no effect on this benchmark, and therefore conflict with `--reads`.
-const UNHEEDED: [&str; 16] = [
-    "world",
-    "roll",
-    "tls",
-    "scrape",
-    "cores",
-    "groups",
-    "clients",
-    "connections",
-    "window",
-    "zipf",
-    "random_ids",
-    "across",
-    "threads",
-    "unprepared_too",
-    "repeats",
-    "hlog",
-];
+const EXAMPLES: &str = "\
+Examples:
+  quorate bench reads --transfers 10000000 --accounts 1000000 --batch 1";
 
-/// Flags of the benchmark of payments beside reads.
+/// Flags of `quorate bench reads`.
 #[derive(Clone, Debug, Args)]
-#[command(next_help_heading = "Reads beside payments")]
-pub(crate) struct Reads {
-    /// Fill one group with this many transfers and --accounts, and compare the latency of payments
-    /// with and without the worst reads beside them. Without --rate, 1,000 batches a second are
-    /// offered, but at most 100,000 transfers
-    #[arg(long, value_name = "TRANSFERS", value_parser = clap::value_parser!(u64).range(1..=2_000_000_000), conflicts_with_all = UNHEEDED)]
-    pub(super) reads: Option<u64>,
+#[command(after_help = EXAMPLES)]
+#[command(mut_arg("batch", |flag| flag.help("Number of transfers per batch [default: 8189]")))]
+#[command(mut_arg("rate", |flag| flag.help("Offered load in transfers per second [default: 1,000 batches, but at most 100,000]")))]
+pub(super) struct Reads {
+    /// Number of transfers with which the one group is filled first
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=2_000_000_000))]
+    transfers: u64,
+
+    #[command(flatten)]
+    shared: Taken<Reads>,
 }
 
-pub(super) fn measure(
-    transfers: u64,
-    options: &Options,
-    output: Output,
-) -> Result<Answer, Failure> {
-    let stopped = stopped_by_signals()?;
-    let report = bench::reads::run(options, transfers, &stopped)
-        .map_err(|error| failure(&error, &stopped))?;
-    let text = formatted(output, &report, ToString::to_string);
-    let exit = if report.is_sound() {
-        Exit::Done
-    } else {
-        Exit::Failed
-    };
-    Ok(Answer { text, exit })
+impl Benchmark for Reads {
+    const TAKES: &'static str = "io data-dir start-flag reserve-transfers preallocate \
+        replicas keys batch accounts rate duration warmup seed";
+}
+
+pub(super) fn run(reads: &Reads, output: Output) -> Result<Answer, Failure> {
+    let (options, stopped) = (reads.shared.options()?, stopped_by_signals()?);
+    let report = bench::reads::run(&options, reads.transfers, &stopped);
+    let report = report.map_err(|error| failure(&error, &stopped))?;
+    Ok(verified(
+        formatted(output, &report, ToString::to_string),
+        report.is_sound(),
+    ))
 }

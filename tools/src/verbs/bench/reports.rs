@@ -6,7 +6,8 @@ use bench::analysis::{self, SavedReport};
 use bench::sweep::Sweep;
 use clap::Subcommand;
 
-use crate::answer::{Answer, Exit, formatted};
+use super::verified;
+use crate::answer::{Answer, formatted};
 use crate::catalogue::usage;
 use crate::choices::Output;
 use crate::failure::Failure;
@@ -29,7 +30,6 @@ in a figure in one comparison of twenty.";
 /// The size limit of a report. One of a whole day has 1 MiB.
 const BYTES_MAX: u64 = 64 << 20;
 
-/// The subcommands of `quorate bench`.
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Task {
     /// Merge the JSON reports and histograms of several runs, such as those of several machines
@@ -80,10 +80,7 @@ pub(super) fn run(task: &Task, output: Output) -> Result<Answer, Failure> {
                 &[("merged".to_owned(), merged)],
                 None,
             )?;
-            Ok(Answer {
-                text,
-                exit: if is_sound { Exit::Done } else { Exit::Failed },
-            })
+            Ok(verified(text, is_sound))
         }
         Task::Compare {
             first,

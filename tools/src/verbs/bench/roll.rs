@@ -1,55 +1,49 @@
-//! `quorate bench --roll` replaces or upgrades every node, one at a time, under load.
+//! `quorate bench roll` replaces or upgrades every node, one at a time, under load.
 
 use std::path::PathBuf;
 
-use bench::Options;
 use clap::Args;
 
-use super::{failure, stopped_by_signals};
-use crate::answer::{Answer, Exit, formatted};
+use super::shared::{Benchmark, Taken};
+use super::{failure, stopped_by_signals, verified};
+use crate::answer::{Answer, formatted};
 use crate::choices::Output;
 use crate::failure::Failure;
 
-/// The flags that have no effect on a rolling change, and therefore conflict with `--roll`.
-const UNHEEDED: [&str; 12] = [
-    "world",
-    "tls",
-    "clients",
-    "connections",
-    "window",
-    "zipf",
-    "random_ids",
-    "across",
-    "threads",
-    "unprepared_too",
-    "repeats",
-    "hlog",
-];
+const EXAMPLES: &str = "\
+Examples:
+  quorate bench roll
+  quorate bench roll --older /usr/bin/quorate
 
-/// Flags of a rolling change.
+Leaders are killed meanwhile, and so is the command that requests each change. The nodes run with \
+--election-timeout=400ms --snapshot-after=1GiB --log-keep=2GiB.";
+
+/// Flags of `quorate bench roll`.
 #[derive(Clone, Debug, Args)]
-#[command(next_help_heading = "Rolling change")]
-pub(crate) struct Roll {
-    /// Replace the nodes one at a time under load (half of the capacity, or --rate), while leaders
-    /// and the `members` command are killed. The nodes run with --election-timeout=400ms
-    /// --snapshot-after=1GiB --log-keep=2GiB
-    #[arg(long, conflicts_with_all = UNHEEDED)]
-    pub(super) roll: bool,
-
+#[command(after_help = EXAMPLES)]
+#[command(mut_arg("batch", |flag| flag.help("Number of transfers per batch [default: 8189]")))]
+#[command(mut_arg("rate", |flag| flag.help("Offered load in transfers per second [default: half of the capacity]")))]
+#[command(mut_arg("groups", |flag| flag.help("Number of Raft groups, spread over the cores")))]
+pub(super) struct Roll {
     /// Start the nodes with this older binary and upgrade them, instead of replacing them
-    #[arg(long, value_name = "PROGRAM", requires = "roll")]
-    from: Option<PathBuf>,
+    #[arg(long, value_name = "PROGRAM")]
+    older: Option<PathBuf>,
+
+    #[command(flatten)]
+    shared: Taken<Roll>,
 }
 
-pub(super) fn measure(roll: &Roll, options: &Options, output: Output) -> Result<Answer, Failure> {
-    let stopped = stopped_by_signals()?;
-    let report = bench::roll::run(options, roll.from.as_deref(), &stopped)
-        .map_err(|error| failure(&error, &stopped))?;
-    let text = formatted(output, &report, ToString::to_string);
-    let exit = if report.is_sound() {
-        Exit::Done
-    } else {
-        Exit::Failed
-    };
-    Ok(Answer { text, exit })
+impl Benchmark for Roll {
+    const TAKES: &'static str = "io data-dir start-flag reserve-transfers preallocate \
+        replicas cores groups keys batch accounts rate duration warmup seed";
+}
+
+pub(super) fn run(roll: &Roll, output: Output) -> Result<Answer, Failure> {
+    let (options, stopped) = (roll.shared.options()?, stopped_by_signals()?);
+    let report = bench::roll::run(&options, roll.older.as_deref(), &stopped);
+    let report = report.map_err(|error| failure(&error, &stopped))?;
+    Ok(verified(
+        formatted(output, &report, ToString::to_string),
+        report.is_sound(),
+    ))
 }

@@ -1,56 +1,39 @@
-//! `quorate bench --sites` measures payments under a rule that demands copies at three sites.
+//! `quorate bench sites` measures payments under a rule that demands copies at three sites.
 
-use bench::Options;
 use clap::Args;
 
+use super::shared::{Benchmark, Taken};
 use super::{failure, stopped_by_signals};
-use crate::answer::{Answer, Exit, formatted};
+use crate::answer::{Answer, formatted};
 use crate::choices::Output;
 use crate::failure::Failure;
 
-/// The flags that have no effect on this benchmark, and therefore conflict with `--sites`.
-const UNHEEDED: [&str; 24] = [
-    "world",
-    "roll",
-    "reads",
-    "drill",
-    "exchanges",
-    "rules",
-    "tls",
-    "cold",
-    "scrape",
-    "replicas",
-    "groups",
-    "clients",
-    "connections",
-    "window",
-    "batch",
-    "accounts",
-    "zipf",
-    "random_ids",
-    "across",
-    "threads",
-    "rate",
-    "unprepared_too",
-    "repeats",
-    "hlog",
-];
+const EXAMPLES: &str = "\
+Examples:
+  quorate bench sites --duration 5s
 
-/// Flags of the benchmark of copies at several sites.
+It starts five nodes at three sites, of which one is 50 ms away.";
+
+/// Flags of `quorate bench sites`.
 #[derive(Clone, Debug, Args)]
-#[command(next_help_heading = "Copies at several sites")]
-pub(crate) struct Sites {
-    /// Start five nodes at three sites, of which one is 50 ms away, and compare the latency of small
-    /// payments with that of large ones, for which a rule demands all three sites
-    #[arg(long, conflicts_with_all = UNHEEDED)]
-    pub(super) sites: bool,
+#[command(after_help = EXAMPLES)]
+pub(super) struct Sites {
+    #[command(flatten)]
+    shared: Taken<Sites>,
 }
 
-pub(super) fn measure(options: &Options, output: Output) -> Result<Answer, Failure> {
-    let stopped = stopped_by_signals()?;
-    let report = bench::sites::run(options, &stopped).map_err(|error| failure(&error, &stopped))?;
-    Ok(Answer {
-        text: formatted(output, &report, ToString::to_string),
-        exit: Exit::Done,
-    })
+impl Benchmark for Sites {
+    const TAKES: &'static str = "io data-dir start-flag reserve-transfers preallocate \
+        cores keys duration warmup seed";
+}
+
+pub(super) fn run(sites: &Sites, output: Output) -> Result<Answer, Failure> {
+    let (options, stopped) = (sites.shared.options()?, stopped_by_signals()?);
+    let report =
+        bench::sites::run(&options, &stopped).map_err(|error| failure(&error, &stopped))?;
+    Ok(Answer::done(formatted(
+        output,
+        &report,
+        ToString::to_string,
+    )))
 }

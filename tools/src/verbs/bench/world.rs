@@ -10,96 +10,82 @@ use bench::world::{WorldOptions, picture};
 use clap::Args;
 use serde::Serialize;
 
-use super::{Arguments, driver, failure, stopped_by_signals};
-use crate::answer::{Answer, Exit, formatted};
+use super::shared::{Benchmark, Taken};
+use super::{failure, stopped_by_signals, verified};
+use crate::answer::{Answer, formatted};
 use crate::catalogue::usage;
 use crate::choices::Output;
 use crate::failure::Failure;
 
 /// The default number of payments per second in each region.
 const RATE: f64 = 100.0;
-/// The flags that have no effect on this benchmark, and therefore conflict with `--world`.
-const UNHEEDED: [&str; 21] = [
-    "cores",
-    "groups",
-    "tls",
-    "keys",
-    "clients",
-    "connections",
-    "window",
-    "batch",
-    "accounts",
-    "zipf",
-    "random_ids",
-    "across",
-    "warmup",
-    "seed",
-    "threads",
-    "start_flags",
-    "reserve_transfers",
-    "preallocate",
-    "unprepared_too",
-    "repeats",
-    "hlog",
-];
 
-/// The flags of the benchmark with several regions.
+const EXAMPLES: &str = "\
+Examples:
+  quorate bench world
+  quorate bench world --regions de,us,in --decision-nodes 3 --cut us
+
+docs/benchmarks.md describes the files that --world names.";
+
+/// Flags of `quorate bench world`.
 #[derive(Clone, Debug, Args)]
-#[command(next_help_heading = "World")]
-pub(crate) struct World {
-    /// Benchmark payments between regions. The sites and their round-trip times come from
-    /// PREFIX_sites.csv and PREFIX_rtt.csv, in the folder QUORATE_RTT or the current one [without a
-    /// value: bank20x5, which has built-in cities and modelled times if its files are missing]
-    #[arg(long, value_name = "PREFIX", num_args = 0..=1, default_missing_value = BUILT_IN, conflicts_with_all = UNHEEDED)]
-    pub(crate) world: Option<PathBuf>,
+#[command(after_help = EXAMPLES)]
+#[command(mut_arg("replicas", |flag| flag.help("Number of replicas in each region")))]
+#[command(mut_arg("rate", |flag| flag.help("Payments per second in each region [default: 100]")))]
+pub(super) struct World {
+    /// Read the sites and their round-trip times from PREFIX_sites.csv and PREFIX_rtt.csv, in the
+    /// folder QUORATE_RTT or the current one. If its files are missing, bank20x5 has built-in cities
+    /// and modelled times
+    #[arg(long, value_name = "PREFIX", num_args = 0..=1, default_value = BUILT_IN, default_missing_value = BUILT_IN)]
+    world: PathBuf,
 
     /// The regions, as two-letter country codes
     #[arg(
         long,
         value_name = "NAMES",
         value_delimiter = ',',
-        requires = "world",
         default_value = "de,us,jp"
     )]
-    pub(crate) regions: Vec<String>,
+    regions: Vec<String>,
 
     /// Number of nodes in a separate decision cluster; with 0 the payer's region decides
-    #[arg(long, value_name = "N", requires = "world", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=5))]
-    pub(crate) decision_nodes: u32,
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=5))]
+    decision_nodes: u32,
 
     /// Percentage of payments that go to another region
-    #[arg(long, value_name = "N", requires = "world", default_value_t = 10, value_parser = clap::value_parser!(u32).range(0..=100))]
-    pub(crate) abroad: u32,
+    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(0..=100))]
+    abroad: u32,
 
     /// Disconnect this region for a third of the run, or for a fifth with --kill-deciders. With `sites`,
     /// each region has three sites, and every site goes dark in turn
-    #[arg(long, value_name = "NAME", requires = "world")]
-    pub(crate) cut: Option<String>,
+    #[arg(long, value_name = "NAME")]
+    cut: Option<String>,
 
     /// Kill a majority of the deciding nodes, and restart them later
-    #[arg(long, requires = "world")]
-    pub(crate) kill_deciders: bool,
+    #[arg(long)]
+    kill_deciders: bool,
 
     /// Erase all nodes of this region, or of the decision cluster `decisions`, under load. It is
     /// later restored from its backup under a new number, and reconciled
-    #[arg(long, value_name = "NAME", requires = "world")]
-    pub(crate) lose: Option<String>,
+    #[arg(long, value_name = "NAME")]
+    lose: Option<String>,
 
     /// Place the regions and decision clusters as this output of `quorate plan --output json` says, and
     /// compare the medians with its predictions
-    #[arg(long, value_name = "FILE", requires = "world", conflicts_with_all = ["regions", "replicas", "decision_nodes", "kill_deciders", "lose"])]
-    pub(crate) plan: Option<PathBuf>,
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["regions", "replicas", "decision_nodes", "kill_deciders", "lose"])]
+    plan: Option<PathBuf>,
 
     /// Draw the report on a world map into this SVG file [default: world.svg, unless the output is
     /// JSON]
-    #[arg(long, value_name = "FILE", requires = "world")]
-    pub(crate) picture: Option<PathBuf>,
+    #[arg(long, value_name = "FILE")]
+    picture: Option<PathBuf>,
+
+    #[command(flatten)]
+    shared: Taken<World>,
 }
 
-/// Runs the benchmark; `None` if it was not requested.
-pub(super) fn run(arguments: &Arguments, output: Output) -> Option<Result<Answer, Failure>> {
-    let prefix = arguments.world.world.as_ref()?;
-    Some(measure(arguments, prefix, output))
+impl Benchmark for World {
+    const TAKES: &'static str = "io data-dir replicas rate duration";
 }
 
 fn in_folder(prefix: &Path) -> PathBuf {
@@ -112,32 +98,31 @@ pub(crate) fn read_atlas(prefix: &Path) -> Result<Atlas, Failure> {
     Atlas::read(&in_folder(prefix)).map_err(|error| failure(&error, &Default::default()))
 }
 
-fn options(arguments: &Arguments, prefix: &Path) -> Result<WorldOptions, Failure> {
-    let world = &arguments.world;
+fn options(world: &World) -> Result<WorldOptions, Failure> {
+    let shared = world.shared.options()?;
     if world.regions.len() < 1 + usize::from(world.abroad > 0) {
         let cause = "a single region has no other region to pay: name two, or give --abroad 0";
         return Err(Failure::new(&usage::VALUES_CONTRADICT, cause, "--regions"));
     }
     Ok(WorldOptions {
-        atlas: in_folder(prefix),
+        atlas: in_folder(&world.world),
         regions: world.regions.clone(),
-        replicas: arguments.replicas,
+        replicas: shared.replicas,
         decision_nodes: world.decision_nodes,
-        rate: arguments.rate.map_or(RATE, |rate| rate as f64),
+        rate: shared.rate.unwrap_or(RATE),
         abroad: world.abroad,
-        duration: arguments.duration,
+        duration: shared.duration,
         cut: world.cut.clone(),
         kills_deciders: world.kill_deciders,
-        io: driver(arguments.io),
-        data_dir: arguments.data_dir.clone(),
+        io: shared.io,
+        data_dir: shared.data_dir,
         program: None,
         stopped: stopped_by_signals()?,
     })
 }
 
-fn measure(arguments: &Arguments, prefix: &Path, output: Output) -> Result<Answer, Failure> {
-    let world = &arguments.world;
-    let options = options(arguments, prefix)?;
+pub(super) fn run(world: &World, output: Output) -> Result<Answer, Failure> {
+    let options = options(world)?;
     let unwritable = |path: &Path, cause: std::io::Error| {
         let error = BenchError::Option {
             option: "--picture",
@@ -180,11 +165,7 @@ fn measure(arguments: &Arguments, prefix: &Path, output: Output) -> Result<Answe
         }
         _ => text,
     };
-    let exit = match report.is_sound() {
-        true => Exit::Done,
-        false => Exit::Failed,
-    };
-    Ok(Answer { text, exit })
+    Ok(verified(text, report.is_sound()))
 }
 
 /// Formats a report, and says whether its round trips are modelled.

@@ -1,10 +1,10 @@
-//! `quorate account` creates, shows and loads accounts.
+//! `quorate account` creates, shows and loads accounts, and has the subcommands that report on them.
 
 use clap::{Args, Subcommand};
 use ledger::account::{Account, AccountFlags};
 use tables::fields::{self, Event};
 
-use super::{Connection, UserData, booking, for_clap, load};
+use super::{Connection, UserData, booking, for_clap, load, statement};
 use crate::answer::Answer;
 use crate::choices::Format;
 use crate::client::Ledger;
@@ -12,6 +12,7 @@ use crate::failure::Failure;
 use crate::moment::display_instant;
 use crate::table::{Cell, Table};
 use crate::verbs::balance::{find_all, parse_id};
+use crate::verbs::{balance, credit, prints_no_csv};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -19,6 +20,8 @@ Examples:
   quorate account create 2 3 --ledger 978 --flags debits_must_not_exceed_credits
   quorate account show 1 2 3 --output csv
   quorate account load accounts.csv --dry-run
+  quorate account balance 2 --at 2026-06-30
+  quorate account statement 2 --since today
 
 QUORATE_ADDRESSES saves typing --addresses. A balance is the posted credits minus the posted \
 debits, in the ledger's smallest unit.";
@@ -56,6 +59,12 @@ enum Action {
     Show(Show),
     /// Create the accounts of a file; a second load creates only what is missing
     Load(load::Arguments),
+    /// Show current or past balances of accounts, or totals by period
+    Balance(Box<balance::Arguments>),
+    /// List the transfers of an account with a running balance
+    Statement(Box<statement::Arguments>),
+    /// Show and set the credit limit of an account
+    Credit(credit::Arguments),
 }
 
 #[derive(Clone, Debug, Args)]
@@ -99,6 +108,10 @@ pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failu
         Action::Create(arguments) => create(arguments, format),
         Action::Show(arguments) => show(arguments, format),
         Action::Load(arguments) => load::run::<Account>(arguments, format),
+        Action::Statement(arguments) => statement::run(arguments, format),
+        _ if format == Format::Csv => Err(prints_no_csv()),
+        Action::Balance(arguments) => balance::run(arguments, format.of_errors()),
+        Action::Credit(arguments) => credit::run(arguments, format.of_errors()),
     }
 }
 

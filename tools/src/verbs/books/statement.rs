@@ -47,12 +47,12 @@ pub(crate) struct Arguments {
     account: u128,
 
     /// The account's ledger, in case that several ledgers have an account with this id
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "LEDGER")]
     ledger: Option<u32>,
 
     /// Begin at this time, or with this day or month [default: the first transfer]
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
-    from: Option<Typed>,
+    since: Option<Typed>,
 
     /// End with this time, day or month [default: now]
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
@@ -144,7 +144,7 @@ fn choose(ledger: &Ledger, arguments: &Arguments) -> Result<Account, Failure> {
 fn period(arguments: &Arguments) -> Result<(u64, u64), Failure> {
     let zone = &arguments.zone;
     let first = zone
-        .resolve("--from", arguments.from.as_ref())?
+        .resolve("--from", arguments.since.as_ref())?
         .map_or(0, |from| from.first);
     let to = zone
         .resolve("--to", arguments.to.as_ref())?

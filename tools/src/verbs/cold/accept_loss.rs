@@ -54,6 +54,10 @@ pub(crate) struct Arguments {
     #[command(flatten)]
     nodes: Nodes,
 
+    /// Use only this group [default: all groups]
+    #[arg(long, value_name = "N")]
+    group: Option<u64>,
+
     /// Give the lost rows up, if this is exactly their number as the command has shown it
     #[arg(long, value_name = "N")]
     rows: Option<u64>,
@@ -87,13 +91,10 @@ struct Loss {
     record: LostRows,
 }
 
-pub(crate) fn run(
-    arguments: &Arguments,
-    group: Option<u64>,
-    output: Output,
-) -> Result<Answer, Failure> {
+pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failure> {
     let mut client = arguments.nodes.client(arguments.timeout)?;
-    let groups = group.map_or(0..client.layout().groups, |one| one..one.saturating_add(1));
+    let groups =
+        (arguments.group).map_or(0..client.layout().groups, |one| one..one.saturating_add(1));
     let mut losses = Vec::new();
     for group in groups.clone() {
         losses.extend(arguments.search(&mut client, group)?);

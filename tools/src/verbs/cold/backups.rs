@@ -185,7 +185,8 @@ impl Backup {
     /// user asked for. `lost` has the names of the objects that are known to be lost.
     pub(super) async fn examine(
         store: &Store,
-        (groups, only): (&[u64], Option<u64>),
+        groups: &[u64],
+        only: Option<u64>,
         depth: Depth,
         mut lost: BTreeSet<String>,
     ) -> Result<Self, RouteError> {

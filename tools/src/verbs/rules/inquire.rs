@@ -55,7 +55,7 @@ pub(super) struct ReportArguments {
 pub(super) struct LogArguments {
     /// Prove that nothing has changed before this checkpoint of an earlier run, and print only later records
     #[arg(long, value_name = "CHECKPOINT")]
-    since: Option<Checkpoint>,
+    checkpoint: Option<Checkpoint>,
 
     /// Maximum number of records to print; all are verified
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(..=1_000_000))]
@@ -191,7 +191,7 @@ pub(super) fn log(arguments: &LogArguments, format: Format) -> Result<Answer, Fa
     let log = audit::log(
         &mut client,
         groups,
-        arguments.since,
+        arguments.checkpoint,
         arguments.count as usize,
     );
     let log = log.map_err(|error| connection.failure(error))?;
@@ -223,7 +223,7 @@ pub(super) fn log(arguments: &LogArguments, format: Format) -> Result<Answer, Fa
             records: &log.lines,
         }),
         Format::Text => {
-            let since = if arguments.since.is_some() {
+            let since = if arguments.checkpoint.is_some() {
                 ", and nothing before the checkpoint has changed"
             } else {
                 ""
