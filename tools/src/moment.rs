@@ -16,6 +16,7 @@ use jiff::fmt::rfc2822;
 use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use jiff::{Span, Timestamp, ToSpan};
+use tables::plausibility::TIMESTAMP_MIN;
 
 use crate::quantity::parse_duration_in;
 
@@ -23,9 +24,6 @@ pub(crate) const SECOND: u64 = 1_000_000_000;
 /// The last timestamp that a ledger can have. Later times count as this one, and times before 1970
 /// count as 0, which no account or transfer has.
 const INSTANT_MAX: u64 = i64::MAX as u64;
-/// The smallest number that is accepted as a timestamp. A smaller one is probably a year or a
-/// number of seconds, and is rejected.
-const TIMESTAMP_MIN: u64 = 100_000_000_000_000_000;
 const EXPECTED: &str = "expected a date or a time, as in 2026-06-30, 2026-06, 2026-06-30T14:05:00+02:00, \
                         \"2026-06-30 14:05 Europe/Berlin\", @1782864000, \"2h ago\", yesterday or now";
 

@@ -102,13 +102,19 @@ fn judge_gaps(gaps: &Gaps) -> Check {
         .fix(["# stop other work, or keep it off these cores (isolcpus, cpusets); in a virtual machine ask for dedicated cores"])
 }
 
-/// Returns the total processor ticks since boot, and the ticks that the hypervisor has stolen.
-fn processor_times() -> Option<(u64, u64)> {
+/// The processor ticks since boot, and those of them that the hypervisor has stolen.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct ProcessorTicks {
+    total: u64,
+    stolen: u64,
+}
+
+fn processor_times() -> Option<ProcessorTicks> {
     let stat = kernel::read("/proc/stat")?;
     parse_processor_times(&stat)
 }
 
-fn parse_processor_times(stat: &str) -> Option<(u64, u64)> {
+fn parse_processor_times(stat: &str) -> Option<ProcessorTicks> {
     // The columns are user, nice, system, idle, iowait, irq, softirq and steal. The guest times
     // that follow are already included in user and nice.
     let ticks: Vec<u64> = stat
@@ -119,17 +125,13 @@ fn parse_processor_times(stat: &str) -> Option<(u64, u64)> {
         .take(8)
         .map_while(|word| word.parse().ok())
         .collect();
-    Some((ticks.iter().sum(), *ticks.get(7)?))
+    let (total, stolen) = (ticks.iter().sum(), *ticks.get(7)?);
+    Some(ProcessorTicks { total, stolen })
 }
 
-fn steal_percent(
-    (total_before, steal_before): (u64, u64),
-    (total_after, steal_after): (u64, u64),
-) -> Option<f64> {
-    let total = total_after
-        .checked_sub(total_before)
-        .filter(|&total| total > 0)?;
-    Some(steal_after.checked_sub(steal_before)? as f64 * 100.0 / total as f64)
+fn steal_percent(before: ProcessorTicks, after: ProcessorTicks) -> Option<f64> {
+    let total = (after.total.checked_sub(before.total)).filter(|&total| total > 0)?;
+    Some(after.stolen.checked_sub(before.stolen)? as f64 * 100.0 / total as f64)
 }
 
 fn judge_steal(percent: Option<f64>) -> Check {

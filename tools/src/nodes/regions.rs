@@ -32,7 +32,8 @@ pub(crate) fn given<'a>(values: Named<'a>, region: &'a str) -> impl Iterator<Ite
 /// Returns the nodes of a region, and its operator's certificate if one is given. The nodes are reached
 /// with a client's or a node's certificate if there is one.
 pub(crate) fn nodes_of(
-    (places, tls): (Named<'_>, Named<'_>),
+    places: Named<'_>,
+    tls: Named<'_>,
     region: &str,
     cluster: Option<u64>,
 ) -> Result<(Nodes, Option<Tls>), Failure> {

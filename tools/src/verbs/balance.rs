@@ -23,6 +23,7 @@ use crate::moment::{
 };
 use crate::nodes::Nodes;
 use crate::quantity::parse_positive_duration;
+use crate::verbs::books::booking::lookup;
 
 mod periods;
 mod sums;
@@ -158,14 +159,7 @@ pub(super) fn find(ledger: &Ledger, ids: &[u128]) -> Result<Vec<Account>, Failur
 
 /// Acts as [`find`], but returns for each id the accounts of all groups that have it.
 pub(super) fn find_all(ledger: &Ledger, ids: &[u128]) -> Result<Vec<Vec<Account>>, Failure> {
-    /// Half of a reply stays free for duplicates.
-    const AT_ONCE: usize = 4_000;
-    let mut found: BTreeMap<u128, Vec<Account>> = BTreeMap::new();
-    for part in Vec::from_iter(BTreeSet::from_iter(ids.iter().copied())).chunks(AT_ONCE) {
-        for account in ledger.ask_all_groups(|client| client.lookup_accounts(part))? {
-            found.entry(account.id.get()).or_default().push(account);
-        }
-    }
+    let found = lookup::<Account>(ledger, BTreeSet::from_iter(ids.iter().copied()))?;
     let all = found.values().flatten();
     warn_of_duplicates("account", all.map(|one| (one.id.get(), one.ledger.get())));
     let missing = ids.iter().filter(|id| !found.contains_key(id));

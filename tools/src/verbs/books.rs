@@ -102,11 +102,6 @@ impl Amounts {
         Ok(options)
     }
 
-    /// Returns whether an amount can be read only once its ledger is known.
-    fn depends_on_ledger(&self) -> bool {
-        self.decimals.iter().any(|(ledger, _)| ledger.is_some())
-    }
-
     /// Parses the amounts of a command line, each with its ledger or 0. `place` names their flag.
     fn parse<'a>(
         &self,

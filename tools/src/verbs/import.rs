@@ -119,11 +119,9 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         let cause = format!("cluster {} has no account", arguments.from_cluster);
         return Err(Failure::new(&cluster::SOURCE_EMPTY, cause, import.places()));
     }
-    let stands = (
-        stand::of_accounts(&mut import)?,
-        stand::of_transfers(&mut import)?,
-    );
-    import.rules = RulesTrial::begin(arguments, stands.1.known)?;
+    let accounts = stand::of_accounts(&mut import)?;
+    let transfers = stand::of_transfers(&mut import)?;
+    import.rules = RulesTrial::begin(arguments, transfers.known)?;
     let mut history = History::default();
     import.read(&mut history)?;
     let mut report = Report {
@@ -147,7 +145,8 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         take_over(
             &mut import,
             &mut history,
-            stands,
+            accounts,
+            transfers,
             arguments.ahead,
             &mut report,
         )?;
@@ -165,7 +164,8 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
 fn take_over(
     import: &mut Import,
     history: &mut History,
-    (mut accounts, transfers): (Stand, Stand),
+    mut accounts: Stand,
+    transfers: Stand,
     is_ahead: bool,
     report: &mut Report,
 ) -> Result<(), Failure> {

@@ -127,8 +127,12 @@ fn check_names(arguments: &Arguments, map: &Regions) -> Result<(), Failure> {
 }
 
 fn connect(arguments: &Arguments, region: &Region) -> Result<Cluster, Failure> {
-    let named = (&arguments.region[..], &arguments.tls[..]);
-    let (nodes, operator) = regions::nodes_of(named, &region.name, Some(region.cluster))?;
+    let (nodes, operator) = regions::nodes_of(
+        &arguments.region,
+        &arguments.tls,
+        &region.name,
+        Some(region.cluster),
+    )?;
     let cluster = Cluster::new(nodes.discover(arguments.timeout)?);
     Ok(match operator {
         Some(tls) => cluster.with_operator(tls),

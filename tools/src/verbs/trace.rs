@@ -150,7 +150,7 @@ fn connect(arguments: &Arguments, unanswered: &mut Vec<String>) -> Result<Vec<Re
     }
     let (mut all, mut failure) = (Vec::new(), None);
     for name in names.into_iter().cloned() {
-        let (nodes, _) = regions::nodes_of((&arguments.region, &arguments.tls), &name, None)?;
+        let (nodes, _) = regions::nodes_of(&arguments.region, &arguments.tls, &name, None)?;
         match nodes.client(arguments.timeout) {
             Ok(client) => all.push(Region { name, client }),
             Err(error) => {

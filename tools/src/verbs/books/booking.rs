@@ -5,7 +5,10 @@ use std::ops::Range;
 
 use engine::{LedgerClient, LedgerClientError, Pending};
 use ledger::account::Account;
+use ledger::filter::QueryFilter;
+use ledger::instruction::operation::{CHECK_ACCOUNT_IDS, FIND_USED_IDS};
 use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus};
+use ledger::transaction::ID_EXISTS;
 use ledger::transfer::{Transfer, TransferFlags};
 use tables::events::chains;
 use tables::fields::Event;
@@ -22,13 +25,23 @@ use crate::verbs::explain::wrap;
 type Call<R> = Result<Pending<R>, LedgerClientError>;
 
 /// An account or a transfer, with the calls that concern it.
-pub(super) trait Booked: Event + KnownLayout + Unaligned {
+pub(crate) trait Booked: Event + KnownLayout + Unaligned {
     /// The plural that names these events in documents and in the manual.
     const NAME: &'static str;
+    /// The operation that tells which of some ids a group has used.
+    const FIND_USED: u8;
+
+    /// The other kind of event, whose timestamps this kind cannot have.
+    type Other: Booked;
 
     fn create(client: &LedgerClient, events: &[Self]) -> Call<CreateResult>;
 
     fn lookup(client: &LedgerClient, ids: &[u128]) -> Call<Self>;
+
+    fn query(client: &LedgerClient, filter: &QueryFilter) -> Call<Self>;
+
+    /// Returns the ids that are used according to the `reply` of [`Self::FIND_USED`] for `ids`.
+    fn used_among(ids: &[u128], reply: &[u8]) -> Vec<u128>;
 
     fn status(result: &CreateResult) -> Option<&'static str>;
 
@@ -53,6 +66,9 @@ pub(super) trait Booked: Event + KnownLayout + Unaligned {
 
 impl Booked for Account {
     const NAME: &'static str = "accounts";
+    const FIND_USED: u8 = CHECK_ACCOUNT_IDS;
+
+    type Other = Transfer;
 
     fn create(client: &LedgerClient, events: &[Self]) -> Call<CreateResult> {
         client.create_accounts(events)
@@ -60,6 +76,17 @@ impl Booked for Account {
 
     fn lookup(client: &LedgerClient, ids: &[u128]) -> Call<Self> {
         client.lookup_accounts(ids)
+    }
+
+    fn query(client: &LedgerClient, filter: &QueryFilter) -> Call<Self> {
+        client.query_accounts(filter)
+    }
+
+    fn used_among(ids: &[u128], reply: &[u8]) -> Vec<u128> {
+        let states = ids.iter().zip(reply);
+        states
+            .filter_map(|(id, state)| (*state == ID_EXISTS).then_some(*id))
+            .collect()
     }
 
     fn status(result: &CreateResult) -> Option<&'static str> {
@@ -104,6 +131,9 @@ impl Booked for Account {
 
 impl Booked for Transfer {
     const NAME: &'static str = "transfers";
+    const FIND_USED: u8 = FIND_USED_IDS;
+
+    type Other = Account;
 
     fn create(client: &LedgerClient, events: &[Self]) -> Call<CreateResult> {
         client.create_transfers(events)
@@ -111,6 +141,20 @@ impl Booked for Transfer {
 
     fn lookup(client: &LedgerClient, ids: &[u128]) -> Call<Self> {
         client.lookup_transfers(ids)
+    }
+
+    fn query(client: &LedgerClient, filter: &QueryFilter) -> Call<Self> {
+        client.query_transfers(filter)
+    }
+
+    fn used_among(_: &[u128], reply: &[u8]) -> Vec<u128> {
+        reply
+            .as_chunks()
+            .0
+            .iter()
+            .copied()
+            .map(u128::from_le_bytes)
+            .collect()
     }
 
     fn status(result: &CreateResult) -> Option<&'static str> {
@@ -162,6 +206,26 @@ impl Booked for Transfer {
     fn as_transfer(&self) -> Option<&Transfer> {
         Some(self)
     }
+}
+
+/// The number of ids in one lookup. Half of its reply stays free for duplicates.
+pub(super) const IDS_AT_ONCE: usize = 4_000;
+
+/// Records by their id. Each group may have its own with the same id.
+pub(crate) type ById<T> = BTreeMap<u128, Vec<T>>;
+
+/// Looks up the accounts or transfers with these ids in all groups.
+pub(crate) fn lookup<T: Booked>(
+    ledger: &Ledger,
+    ids: impl IntoIterator<Item = u128>,
+) -> Result<ById<T>, Failure> {
+    let mut found = ById::new();
+    for ids in Vec::from_iter(ids).chunks(IDS_AT_ONCE) {
+        for one in ledger.ask_all_groups(|client| T::lookup(client, ids))? {
+            found.entry(one.id()).or_insert_with(Vec::new).push(one);
+        }
+    }
+    Ok(found)
 }
 
 /// The status of an event whose chain begins like a stored one, but which is not stored like this.

@@ -14,7 +14,7 @@ use super::{Amounts, Connection, UserData, booking, for_clap, load, refuse_value
 use crate::answer::Answer;
 use crate::catalogue::{cluster, usage};
 use crate::choices::Format;
-use crate::client::warn_of_duplicates;
+use crate::client::{Ledger, warn_of_duplicates};
 use crate::failure::Failure;
 use crate::moment::display_instant;
 use crate::quantity::parse_positive_duration;
@@ -194,26 +194,14 @@ pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failu
             amount,
             amounts,
             pendings,
-        } => {
-            if amount.is_some() && pendings.ids.len() > 1 {
-                let cause = "one amount cannot serve several pending transfers";
-                let fix =
-                    "post them one by one, or leave --amount out to post all in full".to_owned();
-                return Err(
-                    Failure::new(&usage::VALUES_CONTRADICT, cause, "--amount").with_fix(vec![fix])
-                );
-            }
-            let text = amount.as_deref().unwrap_or("max");
-            let own = match amount.is_some() && !amounts.decimals.is_empty() {
-                true => ledger_of(pendings)?,
-                false => 0,
-            };
-            let amount = amounts.parse([(own, text)].into_iter(), "--amount")?[0];
-            resolve(pendings, format, |id| {
-                Transfer::default().posting(id).with_amount(amount)
+        } => post(amount.as_deref(), amounts, pendings, format),
+        Action::Void(pendings) => {
+            let ledger = pendings.sending.connection.open()?;
+            let found = pendings.look_up(&ledger, false)?;
+            pendings.resolve(&ledger, &found, format, |id| {
+                Transfer::default().voiding(id)
             })
         }
-        Action::Void(pendings) => resolve(pendings, format, |id| Transfer::default().voiding(id)),
         Action::Show { ids, connection } => show(ids, connection, format),
         Action::Load(arguments) => load::run::<Transfer>(arguments, format),
     }
@@ -232,12 +220,6 @@ fn make(legs: &[Leg], terms: &Terms, place: &str, format: Format) -> Result<Answ
     }
     let mut transfers =
         Vec::from_iter(legs.iter().map(|leg| shared.between(leg.debit, leg.credit)));
-    if !terms.amounts.depends_on_ledger() {
-        // A mistyped amount is refused without asking the cluster.
-        terms
-            .amounts
-            .parse(legs.iter().map(|leg| (0, &*leg.amount)), place)?;
-    }
     let ledger = terms.sending.connection.open()?;
     if terms.ledger.is_none() {
         let payers = find_all(&ledger, &Vec::from_iter(legs.iter().map(|leg| leg.debit)))?;
@@ -264,27 +246,55 @@ fn make(legs: &[Leg], terms: &Terms, place: &str, format: Format) -> Result<Answ
     booking::book(&ledger, &transfers, format, &retry)
 }
 
-/// Returns the ledger of the first pending transfer, or 0 if the client finds none.
-fn ledger_of(pendings: &Pendings) -> Result<u32, Failure> {
-    let ledger = pendings.sending.connection.open()?;
-    let found = ledger.ask(|client| client.lookup_transfers(&pendings.ids[..1]))?;
-    Ok(found.first().map_or(0, |one| one.ledger.get()))
-}
-
-fn resolve(
+fn post(
+    amount: Option<&str>,
+    amounts: &Amounts,
     pendings: &Pendings,
     format: Format,
-    of: impl Fn(u128) -> Transfer,
 ) -> Result<Answer, Failure> {
-    let mut transfers = Vec::from_iter(pendings.ids.iter().copied().map(of));
-    let retry = pendings.sending.link(&mut transfers);
+    if amount.is_some() && pendings.ids.len() > 1 {
+        let cause = "one amount cannot serve several pending transfers";
+        let fix = "post them one by one, or leave --amount out to post all in full".to_owned();
+        return Err(Failure::new(&usage::VALUES_CONTRADICT, cause, "--amount").with_fix(vec![fix]));
+    }
     let ledger = pendings.sending.connection.open()?;
-    if ledger.groups > 1 {
-        let found = ledger.ask_all_groups(|client| client.lookup_transfers(&pendings.ids))?;
+    // The unit of the amount is that of the pending transfer's ledger.
+    let needs_ledger = amount.is_some() && !amounts.decimals.is_empty();
+    let found = pendings.look_up(&ledger, needs_ledger)?;
+    let hold = found
+        .iter()
+        .find(|one| one.flags().has(TransferFlags::PENDING));
+    let own = (hold.or(found.first()).filter(|_| needs_ledger)).map_or(0, |one| one.ledger.get());
+    let amount = amounts.parse([(own, amount.unwrap_or("max"))].into_iter(), "--amount")?[0];
+    pendings.resolve(&ledger, &found, format, |id| {
+        Transfer::default().posting(id).with_amount(amount)
+    })
+}
+
+impl Pendings {
+    /// Returns the stored transfers with these ids, if they are needed or several groups may have one.
+    fn look_up(&self, ledger: &Ledger, are_needed: bool) -> Result<Vec<Transfer>, Failure> {
+        if ledger.groups == 1 && !are_needed {
+            return Ok(Vec::new());
+        }
+        let found = ledger.ask_all_groups(|client| client.lookup_transfers(&self.ids))?;
         warn_of_duplicates(
             "transfer",
             found.iter().map(|one| (one.id.get(), one.ledger.get())),
         );
+        Ok(found)
+    }
+
+    /// Books the post or the void that `of` makes for each id.
+    fn resolve(
+        &self,
+        ledger: &Ledger,
+        found: &[Transfer],
+        format: Format,
+        of: impl Fn(u128) -> Transfer,
+    ) -> Result<Answer, Failure> {
+        let mut transfers = Vec::from_iter(self.ids.iter().copied().map(of));
+        let retry = self.sending.link(&mut transfers);
         for transfer in &mut transfers {
             let same_id = found.iter().filter(|one| one.id == transfer.pending_id);
             let mut holds = same_id
@@ -299,8 +309,8 @@ fn resolve(
                 transfer.ledger = hold.ledger;
             }
         }
+        booking::book(ledger, &transfers, format, &retry)
     }
-    booking::book(&ledger, &transfers, format, &retry)
 }
 
 impl Sending {

@@ -153,7 +153,7 @@ impl Customers {
                 BTreeMap::from_iter(accounts.iter().map(|one| (one.id.get(), true))),
             )
         } else {
-            let (owners, page) = marked_owners((connection, client), self.name)?;
+            let (owners, page) = marked_owners(connection, client, self.name)?;
             (
                 page,
                 BTreeMap::from_iter(owners.iter().map(|(id, count)| (*id, *count == groups))),
@@ -176,7 +176,8 @@ pub(super) fn mark(arguments: &MarkArguments, output: Output) -> Result<Answer, 
     let amendments = customers.amendments(customers.ids()?, &[]);
     let (mut client, _) = customers.connection.open()?;
     let answer = send(
-        (&customers.connection, &mut client),
+        &customers.connection,
+        &mut client,
         &amendments,
         None,
         output,
@@ -193,7 +194,8 @@ pub(super) fn unmark(customers: &Customers, output: Output) -> Result<Answer, Fa
     let amendments = customers.amendments(&[], customers.ids()?);
     let (mut client, _) = customers.connection.open()?;
     send(
-        (&customers.connection, &mut client),
+        &customers.connection,
+        &mut client,
         &amendments,
         None,
         output,
@@ -239,7 +241,8 @@ fn mark_list(arguments: &MarkArguments, list: &Path, output: Output) -> Result<A
         false => customers.amendments(&to_mark, &to_unmark),
     };
     send(
-        (&customers.connection, &mut client),
+        &customers.connection,
+        &mut client,
         &amendments,
         Some(&difference),
         output,
@@ -294,7 +297,8 @@ pub(super) fn count(arguments: &CountArguments, output: Output) -> Result<Answer
     check_counts(arguments.name.as_str(), &policies, &rows.all)?;
     let amendments = Vec::from_iter(rows.all.iter().map(one));
     send(
-        (&arguments.connection, &mut client),
+        &arguments.connection,
+        &mut client,
         &amendments,
         None,
         output,
@@ -322,7 +326,8 @@ fn amend(client: &mut Client, amendments: &[Amendment]) -> Result<Vec<CreateResu
 
 /// Sends amendments and reports their results, after the `difference` of a list if they come from one.
 fn send(
-    (connection, client): (&Connection, &mut Client),
+    connection: &Connection,
+    client: &mut Client,
     amendments: &[Amendment],
     difference: Option<&Table>,
     output: Output,

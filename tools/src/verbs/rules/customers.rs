@@ -61,7 +61,8 @@ pub(super) fn check_mark(mark: Name, page: &MarkedPage) -> Result<(), Failure> {
 /// Returns each owner that has a mark with the number of groups in which it has it, and the head of
 /// group 0's answer.
 pub(super) fn marked_owners(
-    (connection, client): (&Connection, &mut Client),
+    connection: &Connection,
+    client: &mut Client,
     mark: Name,
 ) -> Result<(BTreeMap<u128, u64>, MarkedPage), Failure> {
     let (mut owners, mut head) = (BTreeMap::new(), MarkedPage::default());
@@ -77,7 +78,7 @@ pub(super) fn marked_owners(
 pub(super) fn marked(arguments: &MarkedArguments, format: Format) -> Result<Answer, Failure> {
     let (connection, mark) = (&arguments.connection, arguments.name);
     let (mut client, groups) = connection.open()?;
-    let (owners, page) = marked_owners((connection, &mut client), mark)?;
+    let (owners, page) = marked_owners(connection, &mut client, mark)?;
     check_mark(mark, &page)?;
     if page.is_partial != 0 {
         log::warn!(

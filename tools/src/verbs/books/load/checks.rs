@@ -8,17 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use engine::clock::SystemClock;
 use engine::gateway::route::group_of;
-use engine::{Account, LedgerClient, Transfer};
+use engine::{Account, Transfer};
 use ledger::account::AccountFlags;
 use ledger::filter::QueryFilter;
 use ledger::transfer::TransferFlags;
 use zerocopy::FromZeros;
 
 use super::objections::{Found, Objection};
-use super::stored::{self, ById, IDS_AT_ONCE, Pendings};
+use super::stored::{self, Pendings};
 use crate::client::Ledger;
 use crate::failure::Failure;
-use crate::verbs::books::booking::Booked;
+use crate::verbs::books::booking::{Booked, ById, IDS_AT_ONCE, lookup};
 
 /// Returns the objections that need no cluster.
 pub(super) fn in_file<T: Booked>(events: &[T]) -> Vec<Found> {
@@ -78,7 +78,7 @@ pub(super) fn in_cluster<T: Booked>(
     };
     let (mut is_booked, mut differing) = (vec![false; events.len()], Vec::new());
     for (first, rows) in (0..).step_by(IDS_AT_ONCE).zip(events.chunks(IDS_AT_ONCE)) {
-        let booked = stored::lookup::<T>(ledger, rows.iter().map(T::id))?;
+        let booked = lookup::<T>(ledger, rows.iter().map(T::id))?;
         let with_stored = |(at, row): (usize, _)| Some((at, row, booked.get(&T::id(row))?));
         for (at, row, same_id) in (first..).zip(rows).filter_map(with_stored) {
             is_booked[at] = true;
@@ -123,7 +123,7 @@ fn wrong_references<'a>(
 ) -> Result<Vec<Found>, Failure> {
     let transfers = || rows.clone().map(|(_, transfer)| transfer);
     let ids = BTreeSet::from_iter(transfers().flat_map(sides).filter(|id| *id != 0));
-    let accounts = stored::lookup::<Account>(ledger, ids.iter().copied())?;
+    let accounts = lookup::<Account>(ledger, ids.iter().copied())?;
     let unseen = transfers().filter(|one| one.pending_id != 0 && pendings.find(*one).is_none());
     let closed = accounts
         .values()
@@ -265,26 +265,16 @@ fn misplaced_imports<T: Booked>(
             .or_default();
         rows.insert(event.timestamp(), at);
     }
-    let (is_of_accounts, mut found) = (T::NAME == Account::NAME, Vec::new());
+    let mut found = Vec::new();
     for rows in groups.values() {
         let Some(((first, row), (last, _))) = rows.first_key_value().zip(rows.last_key_value())
         else {
             continue;
         };
-        let times = |wants_accounts, filter: &QueryFilter| {
-            let own = |client: &LedgerClient| {
-                client
-                    .clone()
-                    .reading_group_of(pendings.ledger_of(&events[*row]))
-            };
-            Ok::<_, Failure>(match wants_accounts {
-                true => timestamps(&ledger.ask(|client| own(client).query_accounts(filter))?),
-                false => timestamps(&ledger.ask(|client| own(client).query_transfers(filter))?),
-            })
-        };
+        let own = pendings.ledger_of(&events[*row]);
         let mut filter = QueryFilter::new_zeroed();
         (filter.limit, filter.flags) = (1.into(), QueryFilter::REVERSED.into());
-        let newest = times(is_of_accounts, &filter)?
+        let newest = timestamps::<T>(ledger, own, &filter)?
             .first()
             .copied()
             .unwrap_or(0);
@@ -295,7 +285,7 @@ fn misplaced_imports<T: Booked>(
         (filter.limit, filter.flags) = (u32::MAX.into(), 0.into());
         (filter.timestamp_min, filter.timestamp_max) =
             ((newest + 1).max(*first).into(), (*last).into());
-        while let page @ [.., end] = &times(!is_of_accounts, &filter)?[..] {
+        while let page @ [.., end] = &timestamps::<T::Other>(ledger, own, &filter)?[..] {
             let taken = page.iter().filter_map(|time| rows.get(time));
             found.extend(taken.map(|at| (*at, Objection::TimestampTaken)));
             filter.timestamp_min = (end + 1).into();
@@ -304,6 +294,12 @@ fn misplaced_imports<T: Booked>(
     Ok(found)
 }
 
-fn timestamps<T: Booked>(stored: &[T]) -> Vec<u64> {
-    stored.iter().map(T::timestamp).collect()
+/// Returns the timestamps of the stored events that a filter selects in the group of the ledger `own`.
+fn timestamps<T: Booked>(
+    ledger: &Ledger,
+    own: u32,
+    filter: &QueryFilter,
+) -> Result<Vec<u64>, Failure> {
+    let stored = ledger.ask(|client| T::query(&client.clone().reading_group_of(own), filter))?;
+    Ok(stored.iter().map(T::timestamp).collect())
 }

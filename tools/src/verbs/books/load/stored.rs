@@ -2,34 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use engine::{Account, ClientError, GroupId, Transfer};
-use ledger::instruction::operation::{CHECK_ACCOUNT_IDS, FIND_USED_IDS};
-use ledger::transaction::ID_EXISTS;
+use engine::{ClientError, GroupId, Transfer};
 use ledger::transfer::TransferFlags;
 use zerocopy::IntoBytes;
 
 use crate::client::{Ledger, unanswered};
 use crate::failure::Failure;
-use crate::verbs::books::booking::Booked;
-
-/// The number of ids in one lookup. Half of its reply stays free for duplicates.
-pub(super) const IDS_AT_ONCE: usize = 4_000;
-
-/// Records by their id. Each group may have its own with the same id.
-pub(super) type ById<T> = BTreeMap<u128, Vec<T>>;
-
-pub(super) fn lookup<T: Booked>(
-    ledger: &Ledger,
-    ids: impl IntoIterator<Item = u128>,
-) -> Result<ById<T>, Failure> {
-    let mut found = ById::new();
-    for ids in Vec::from_iter(ids).chunks(IDS_AT_ONCE) {
-        for one in ledger.ask_all_groups(|client| T::lookup(client, ids))? {
-            found.entry(one.id()).or_insert_with(Vec::new).push(one);
-        }
-    }
-    Ok(found)
-}
+use crate::verbs::books::booking::{Booked, ById, IDS_AT_ONCE, lookup};
 
 /// Returns those of these ids that a `T` has, or that are spent. A lookup shows no spent id, and shows nothing to
 /// a client that may pay but not read.
@@ -41,22 +20,11 @@ pub(super) fn used_ids<T: Booked>(
     if ids.is_empty() {
         return Ok(used);
     }
-    let (mut client, is_of_accounts) = (ledger.client_of_groups()?, T::NAME == Account::NAME);
-    let operation = if is_of_accounts {
-        CHECK_ACCOUNT_IDS
-    } else {
-        FIND_USED_IDS
-    };
+    let mut client = ledger.client_of_groups()?;
     for ids in ids.chunks(IDS_AT_ONCE) {
         for group in (0..ledger.groups).map(GroupId) {
-            match client.request(group, operation, ids.as_bytes().to_vec()) {
-                Ok(states) if is_of_accounts => {
-                    let all = ids.iter().zip(states);
-                    used.extend(all.filter_map(|(id, state)| (state == ID_EXISTS).then_some(id)));
-                }
-                Ok(found) => {
-                    used.extend(found.as_chunks().0.iter().copied().map(u128::from_le_bytes))
-                }
+            match client.request(group, T::FIND_USED, ids.as_bytes().to_vec()) {
+                Ok(reply) => used.extend(T::used_among(ids, &reply)),
                 // A node of an earlier release does not know the operation.
                 Err(ClientError::Refused(_)) => {}
                 Err(error) => return Err(unanswered(&error, ledger.places())),
