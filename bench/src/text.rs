@@ -2,15 +2,7 @@
 
 /// Formats a number with thousands separators, as in `1,234,567`.
 pub fn grouped(number: u64) -> String {
-    let digits = number.to_string();
-    let mut text = String::with_capacity(digits.len() + digits.len() / 3);
-    for (at, digit) in digits.char_indices() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
+    foundation::human::thousands(number.into())
 }
 
 /// Formats a rate with about three digits, as in `950`, `61.2k`, `412k` or `1.25M`.
@@ -41,20 +33,7 @@ pub fn duration(ns: u64) -> String {
 
 /// Formats a size with a binary unit, as in `512 B`, `1.5 KiB` or `3.2 GiB`.
 pub fn bytes(bytes: u64) -> String {
-    let mut value = bytes as f64;
-    let mut unit = "B";
-    for larger in ["KiB", "MiB", "GiB", "TiB"] {
-        if value < 1024.0 {
-            break;
-        }
-        value /= 1024.0;
-        unit = larger;
-    }
-    if unit == "B" {
-        format!("{bytes} B")
-    } else {
-        format!("{value:.1} {unit}")
-    }
+    foundation::human::decimal_size(bytes)
 }
 
 #[cfg(test)]

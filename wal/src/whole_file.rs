@@ -86,10 +86,8 @@ fn wait(file: &File, seconds: Option<i64>) -> io::Result<()> {
 }
 
 fn too_large(bytes_max: u64) -> io::Error {
-    let units = [(30, "GiB"), (20, "MiB"), (10, "KiB")];
-    let fits = |(shift, _): &(u32, &str)| bytes_max > 0 && bytes_max.trailing_zeros() >= *shift;
-    let (shift, unit) = units.into_iter().find(fits).unwrap_or((0, "bytes"));
-    let cause = format!("it is longer than {} {unit}", bytes_max >> shift);
+    let (count, unit) = foundation::human::whole_units(bytes_max).unwrap_or((bytes_max, "bytes"));
+    let cause = format!("it is longer than {count} {unit}");
     io::Error::new(ErrorKind::FileTooLarge, cause)
 }
 

@@ -9,8 +9,7 @@ use std::str::FromStr;
 
 use serde::de::{Deserialize, Deserializer, Error, Visitor};
 
-/// Unit names and their bytes, largest first within a family so that printing finds the shortest
-/// form.
+/// The names of the units that can be parsed, with their bytes.
 const UNITS: [(&str, u64); 17] = [
     ("TiB", 1 << 40),
     ("GiB", 1 << 30),
@@ -89,13 +88,8 @@ impl FromStr for ByteSize {
 
 impl fmt::Display for ByteSize {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let binary = UNITS[..4]
-            .iter()
-            .find(|(_, bytes)| self.0 > 0 && self.0.is_multiple_of(*bytes));
-        match binary {
-            Some((name, bytes)) => write!(f, "{}{name}", self.0 / bytes),
-            None => write!(f, "{}B", self.0),
-        }
+        let (count, unit) = foundation::human::whole_units(self.0).unwrap_or((self.0, "B"));
+        write!(f, "{count}{unit}")
     }
 }
 

@@ -4,17 +4,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 /// Formats a size in the largest binary unit that it reaches, as in `1.5 GiB`.
 pub fn display_size(bytes: u64) -> String {
-    const UNITS: [(&str, u64); 4] = [
-        ("TiB", 1 << 40),
-        ("GiB", 1 << 30),
-        ("MiB", 1 << 20),
-        ("KiB", 1 << 10),
-    ];
-    match UNITS.iter().find(|(_, unit)| bytes >= *unit) {
-        Some((name, unit)) if bytes.is_multiple_of(*unit) => format!("{} {name}", bytes / unit),
-        Some((name, unit)) => format!("{:.1} {name}", bytes as f64 / *unit as f64),
-        None => format!("{bytes} B"),
-    }
+    foundation::human::size(bytes)
 }
 
 /// Formats a duration in ns, us, ms or s, as in `101.5 us`.
@@ -39,10 +29,7 @@ pub fn lasting(seconds: u64) -> String {
 
 /// Formats a number with commas between the thousands.
 pub fn thousands(number: u64) -> String {
-    match number {
-        0..1_000 => number.to_string(),
-        _ => format!("{},{:03}", thousands(number / 1_000), number % 1_000),
-    }
+    foundation::human::thousands(number.into())
 }
 
 /// Formats a number and a noun in the singular or plural, as in `1 group` and `2 groups`.

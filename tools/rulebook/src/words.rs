@@ -25,13 +25,7 @@ pub(crate) const WEEKDAYS: [&str; 7] = [
 /// Formats a number with commas between groups of three digits.
 #[must_use]
 pub fn grouped(number: u128) -> String {
-    let digits = number.to_string();
-    let groups = digits
-        .as_bytes()
-        .rchunks(3)
-        .rev()
-        .map(String::from_utf8_lossy);
-    Vec::from_iter(groups).join(",")
+    foundation::human::thousands(number)
 }
 
 /// Formats nanoseconds since the Unix epoch in UTC, to the second.

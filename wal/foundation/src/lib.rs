@@ -5,4 +5,5 @@
 
 #![doc(hidden)]
 
+pub mod human;
 pub mod split_mix;
