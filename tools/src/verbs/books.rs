@@ -1,10 +1,10 @@
-//! The subcommands that keep books: `account`, `transfer`, `statement` and `trial-balance`, with the
+//! The subcommands that keep books: `account`, `transfer` and `trial-balance`, with the
 //! flags that they share.
 
 pub(crate) mod account;
-mod booking;
+pub(super) mod booking;
 pub(crate) mod load;
-pub(crate) mod statement;
+mod statement;
 pub(crate) mod transfer;
 pub(crate) mod trial_balance;
 
@@ -100,11 +100,6 @@ impl Amounts {
             }
         }
         Ok(options)
-    }
-
-    /// Returns whether an amount can be read only once its ledger is known.
-    fn depends_on_ledger(&self) -> bool {
-        self.decimals.iter().any(|(ledger, _)| ledger.is_some())
     }
 
     /// Parses the amounts of a command line, each with its ledger or 0. `place` names their flag.

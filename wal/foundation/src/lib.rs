@@ -6,6 +6,7 @@
 #![doc(hidden)]
 
 pub mod executor;
+pub mod human;
 mod mutant_switch;
 pub mod split_mix;
 pub mod token_bucket;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use net::transport::{ConnectionId, Outgoing, Transport};
 use raft::effects::Role;
 use raft::ids::{NodeId, Time};
-use raft::levels::RULES_LEVEL;
+use raft::levels::Features;
 use raft::message::{Body, Message};
 use raft::state_machine::StateMachine;
 
@@ -142,7 +142,7 @@ impl Sites {
     fn tell_site(&mut self, cluster: &Cluster, transport: &mut dyn Transport) {
         // Older versions expect no bulk in a request.
         let peers = cluster.peers.iter();
-        for peer in peers.filter(|peer| peer.level >= RULES_LEVEL) {
+        for peer in peers.filter(|peer| Features::of(peer.level).rules) {
             if let Some(connection) = peer.connection
                 && !self.informed.contains(&peer.node)
             {
