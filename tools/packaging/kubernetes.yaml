@@ -6,8 +6,8 @@
 #   kubectl get services -l quorate-gateway  # TigerBeetle's clients take the pods' CLUSTER-IP:3000, in this order
 # To add a fourth pod, which is node 4:
 #   kubectl scale statefulset quorate --replicas 4
-#   kubectl exec quorate-0 -- quorate members --add 4=quorate-3.quorate:4000
-# Remove a node with `quorate members --remove` before you scale down. Its number, and so its pod, cannot come back.
+#   kubectl exec quorate-0 -- quorate cluster members --add 4=quorate-3.quorate:4000
+# Remove a node with `quorate cluster members --remove` before you scale down. Its number, and so its pod, cannot come back.
 # There are no certificates here: only the NetworkPolicy keeps others from moving money, and the console warns of that.
 apiVersion: v1
 kind: ConfigMap

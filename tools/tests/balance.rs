@@ -1,4 +1,4 @@
-//! Tests that `quorate balance` shows past balances and totals by period, for times in the forms
+//! Tests that `quorate account balance` shows past balances and totals by period, for times in the forms
 //! that people type.
 
 use engine::LedgerClient;

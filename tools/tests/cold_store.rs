@@ -1,4 +1,4 @@
-//! Tests that `quorate cold` lists, verifies and fetches the segments of an object store in a local
+//! Tests that `quorate backup` lists, verifies and fetches the segments of an object store in a local
 //! folder, and reports damage.
 
 mod backups;

@@ -1,4 +1,4 @@
-//! Damages a real node's folder in every way, and checks that `quorate inspect` reports the file,
+//! Damages a real node's folder in every way, and checks that `quorate debug inspect` reports the file,
 //! offset, group, entries and remedy.
 //!
 //! - One process writes the folder. It has two cores with one group each, snapshots, sealed

@@ -1,4 +1,4 @@
-//! Tests `quorate bench --exchanges` on a real node.
+//! Tests `quorate bench exchanges` on a real node.
 
 use std::process::Command;
 

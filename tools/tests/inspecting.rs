@@ -1,4 +1,4 @@
-//! Tests the output of `quorate inspect` for intact and damaged sealed segments.
+//! Tests the output of `quorate debug inspect` for intact and damaged sealed segments.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use sealed::{Entry, SegmentReader, SegmentSpec, SegmentWriter, Taken};
 use serde_json::Value;
 
-/// Runs `quorate inspect`, and returns its exit code and its output.
+/// Runs `quorate debug inspect`, and returns its exit code and its output.
 fn inspect(arguments: &[&str]) -> (Option<i32>, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
         .arg("inspect")

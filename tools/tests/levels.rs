@@ -1,5 +1,5 @@
 //! Tests that a cluster's level rises only to the level of the version that formatted it, or
-//! through `quorate upgrade`.
+//! through `quorate cluster upgrade`.
 
 use std::fs;
 use std::path::Path;

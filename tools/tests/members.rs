@@ -1,4 +1,4 @@
-//! Tests `quorate members`, `format --join`, `upgrade` and `bench --roll` on real processes.
+//! Tests `quorate cluster members`, `format --join`, `upgrade` and `bench roll` on real processes.
 
 use std::fs;
 use std::net::SocketAddr;

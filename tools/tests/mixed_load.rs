@@ -1,5 +1,5 @@
 //! Tests `quorate bench --across`, which mixes cross-group transactions into the load on real
-//! nodes, and `quorate bench --reads`, which mixes in the worst reads.
+//! nodes, and `quorate bench reads`, which mixes in the worst reads.
 
 use std::process::Stdio;
 

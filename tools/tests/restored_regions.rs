@@ -275,7 +275,10 @@ fn a_payment_of_a_replaced_cluster_waits_for_reconcile_which_needs_the_new_map_e
         until(kind, || reports(&bank, US, kind));
     }
     let waits_for = open_transactions(&bank, US)[0]["waits_for"].to_string();
-    assert!(waits_for.contains("quorate reconcile"), "{waits_for}");
+    assert!(
+        waits_for.contains("quorate payments reconcile"),
+        "{waits_for}"
+    );
     let said = reconcile(&bank, &[], 0);
     assert!(said.contains("posted: 0, voided: 1, partial: 2"), "{said}");
     let debt = balance(&mut bank, US, 200_049);
@@ -549,7 +552,7 @@ fn add_suspense_account(bank: &mut Bank) {
     edit_map(bank, "cluster = 1\n", "cluster = 1\nsuspense = [9]\n");
 }
 
-/// Runs `quorate reconcile` for all regions, checks its exit code, and returns all that it printed.
+/// Runs `quorate payments reconcile` for all regions, checks its exit code, and returns all that it printed.
 fn reconcile(bank: &Bank, flags: &[&str], code: i32) -> String {
     let mut command = bank.local().command(&format!("reconcile --map {MAP}"));
     command.args(flags);

@@ -1,4 +1,4 @@
-//! Tests `quorate restore` and its standby against the backup of a real node.
+//! Tests `quorate backup restore` and its standby against the backup of a real node.
 
 #![allow(
     clippy::unwrap_used,
@@ -337,7 +337,7 @@ fn a_damaged_object_leaves_nothing_that_starts_and_the_offered_time_works() {
     }
 }
 
-/// A running `quorate restore --follow`.
+/// A running `quorate backup restore --follow`.
 struct Standby(Process, Log);
 
 impl Standby {

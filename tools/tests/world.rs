@@ -1,4 +1,4 @@
-//! Tests `quorate bench --world`: regions pay each other, one is disconnected, and the balances are
+//! Tests `quorate bench world`: regions pay each other, one is disconnected, and the balances are
 //! verified.
 
 use std::process::Stdio;

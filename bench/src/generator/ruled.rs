@@ -34,7 +34,7 @@ fn head(cluster: u64, approvers: &[SigningKey]) -> String {
     text
 }
 
-/// Returns the rules of `quorate bench --rules`: as many as a ledger may have, of which one keeps a
+/// Returns the rules of `quorate bench --with-rules`: as many as a ledger may have, of which one keeps a
 /// total for every account. None refuses a transfer of the load.
 pub(crate) fn many() -> String {
     let mut text =

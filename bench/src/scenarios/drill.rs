@@ -169,7 +169,7 @@ impl<'a> Drill<'a> {
             return Err(BenchError::Option {
                 option: "--across",
                 given: options.across.to_string(),
-                wanted: "1 to 999 with --drill, which needs both chains and batches",
+                wanted: "1 to 999 for `bench drill`, which needs both chains and batches",
             });
         }
         let clock = Clock::start();

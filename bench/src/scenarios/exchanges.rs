@@ -94,7 +94,7 @@ pub fn run(
         return Err(BenchError::Option {
             option: "--groups",
             given: options.groups.to_string(),
-            wanted: "at least 2 with --exchanges",
+            wanted: "at least 2 for `bench exchanges`",
         });
     }
     let plain = crate::throughput::run::run(options, progress)?;

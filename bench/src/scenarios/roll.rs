@@ -43,7 +43,7 @@ pub fn run(
         return Err(BenchError::Option {
             option: "--replicas",
             given: options.replicas.to_string(),
-            wanted: "3 or more with --roll",
+            wanted: "3 or more for `bench roll`",
         });
     }
     // The capacity is measured on a separate cluster. Otherwise every joining node would have to

@@ -246,7 +246,7 @@ impl Cluster {
         }
     }
 
-    /// Runs `quorate restore` for all nodes at once, as their machines would, and returns the time
+    /// Runs `quorate backup restore` for all nodes at once, as their machines would, and returns the time
     /// that each has restored. Without a `time` they restore the newest moment.
     pub fn restore(
         &self,

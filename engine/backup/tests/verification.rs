@@ -61,7 +61,7 @@ fn damage_is_found_in_every_kind_of_object_that_the_table_has_verified() {
             async |store: &_| old_history::put(store, (0, u64::MAX), b"index", Policy::Keep).await;
         history.run(volume).unwrap();
         match row.kind {
-            // `quorate cold verify` reads these with the jobs of the cold tier.
+            // `quorate backup verify` reads these with the jobs of the cold tier.
             Kind::Segment | Kind::Page => continue,
             kind => assert!(!history.names(&kind.prefix(0)).is_empty(), "add a {kind:?}"),
         }

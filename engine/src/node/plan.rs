@@ -116,7 +116,7 @@ impl NodeBuilder {
 /// operators hand out the address of a new node before or after they add it.
 pub(super) fn not_in_layout(node: NodeId) -> String {
     format!(
-        "node {node} is not in the layout, so its address counts only if `quorate members` adds or has added that node"
+        "node {node} is not in the layout, so its address counts only if `quorate cluster members` adds or has added that node"
     )
 }
 

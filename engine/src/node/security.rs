@@ -350,7 +350,7 @@ impl Report {
                     Some(_) => "start without --tigerbeetle-anywhere: clients on other machines use quorate proxy"
                         .to_owned(),
                     None => format!(
-                        "quorate cert new --domain bank.example --cluster {} --nodes {} --out tls, then start each node with \
+                        "quorate cert new --domain bank.example --cluster {} --node-count {} --out tls, then start each node with \
                          --tls (docs/operating.md, \"Certificates\"); or say --trust-network",
                         self.cluster, self.nodes
                     ),

@@ -7,7 +7,7 @@
 //!   has keys. The work is given up before it fills the disk.
 //! - It writes into the store only while the node's own uploads are allowed.
 //! - A node that stops does not wait for it.
-//! - The node's status has each failure, for which `quorate cold accept-loss` waits.
+//! - The node's status has each failure, for which `quorate backup accept-loss` waits.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

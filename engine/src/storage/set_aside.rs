@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! DIR/set-aside/1798164334-core-000/
-//!   quorate.toml ..   the small files of the data folder, so that `quorate inspect` can read the copy
+//!   quorate.toml ..   the small files of the data folder, so that `quorate debug inspect` can read the copy
 //!   core-000/         the log, copied, and the archive, whose immutable files are hard links
 //! ```
 //!

@@ -224,7 +224,7 @@ impl Known {
             None => format!("no moment of the backup is known: {cause}"),
         };
         let what_to_do = match waits_for.as_str() {
-            LEVEL => "run `quorate upgrade` when all nodes have this version",
+            LEVEL => "run `quorate cluster upgrade` when all nodes have this version",
             "group" => "start the missing nodes, so that every group has a leader",
             "leader" => "start every node with the same --cold, and check the network between them",
             "time" => "set the clocks of the nodes, for example with NTP",
@@ -278,7 +278,7 @@ mod tests {
         assert!(
             trouble(600)["text"]
                 .to_string()
-                .contains("`quorate upgrade` turns the backup on")
+                .contains("`quorate cluster upgrade` turns the backup on")
         );
     }
 

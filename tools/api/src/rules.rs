@@ -116,7 +116,7 @@ pub(crate) fn amend(client: &mut Client, events: &[u8]) -> Result<Vec<u8>, Probl
         Ok(results) => Ok(results.as_bytes().to_vec()),
         // An earlier group may have answered, so even this refusal leaves the outcome open.
         Err(ClientError::Refused(Status::UnknownOperation)) => Err(OUTCOME_UNKNOWN.because(
-            "a group is below level 5; run `quorate upgrade`, and send the same request again",
+            "a group is below level 5; run `quorate cluster upgrade`, and send the same request again",
         )),
         Err(error) => Err(crate::handler::outcome_unknown(&error.to_string())),
     }

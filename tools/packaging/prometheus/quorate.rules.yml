@@ -167,14 +167,14 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Another region has lost payments that {{ $labels.instance }} has posted"
-          description: quorate transactions names the region and the time, and quorate reconcile settles the difference.
+          description: quorate payments transactions names the region and the time, and quorate payments reconcile settles the difference.
       - alert: QuorateTransactionStuck
         expr: last_over_time(quorate_troubles{what="transaction_stuck"}[2m]) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "Money stays reserved at {{ $labels.instance }}"
-          description: quorate transactions names the cluster that has to decide.
+          description: quorate payments transactions names the cluster that has to decide.
       - alert: QuorateCertificateEnds
         expr: last_over_time(quorate_troubles{what="certificate_ends"}[2m]) == 2
         for: 5m

@@ -1,6 +1,6 @@
 //! The commands that take a cluster from its present placement to a planned one.
 //!
-//! All nodes are exchanged by one `quorate members`, whose joint configuration needs a majority of the old
+//! All nodes are exchanged by one `quorate cluster members`, whose joint configuration needs a majority of the old
 //! and of the new members. No placement in between ever has to survive a loss by itself.
 
 use crate::request::Cluster;
@@ -54,7 +54,10 @@ pub(crate) fn commands(
         .number
         .map_or("NUMBER".to_owned(), |number| number.to_string());
     let at = cluster.nodes.first().map_or(planned[0], |(_, site)| *site);
-    let members = format!("quorate members --cluster {number} --at {}", host(at));
+    let members = format!(
+        "quorate cluster members --cluster {number} --addresses {}",
+        host(at)
+    );
     let mut all = Vec::new();
     if cluster.nodes.is_empty() {
         let nodes = entries(&new).join(",");

@@ -1,4 +1,4 @@
-//! A plan, as `quorate plan` prints it and `quorate bench --world --plan` reads it.
+//! A plan, as `quorate plan` prints it and `quorate bench world --plan` reads it.
 
 use serde::{Deserialize, Serialize};
 

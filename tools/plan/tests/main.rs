@@ -212,10 +212,9 @@ fn a_running_region_moves_only_for_a_tenth_or_for_a_constraint() {
         plan::plan(&world, &request).map(|mut plan| plan.clusters.remove(0).commands.join("; "))
     };
     assert_eq!(commands([2, 3, 4], &[0, 1, 2, 3, 4]).as_deref(), Ok(""));
-    let moved = "quorate members --cluster 7 --at NEW-YORK:4000 --add 4=BOSTON:4000,5=ALBANY:4000 --remove 1,3";
+    let moved = "quorate cluster members --cluster 7 --addresses NEW-YORK:4000 --add 4=BOSTON:4000,5=ALBANY:4000 --remove 1,3";
     assert_eq!(commands([0, 1, 4], &[0, 1, 2, 3, 4]).as_deref(), Ok(moved));
-    let permitted =
-        "quorate members --cluster 7 --at BOSTON:4000 --add 4=NEWARK-RM:4000 --remove 3";
+    let permitted = "quorate cluster members --cluster 7 --addresses BOSTON:4000 --add 4=NEWARK-RM:4000 --remove 3";
     assert_eq!(commands([2, 3, 4], &[1, 2, 3]).as_deref(), Ok(permitted));
     assert_eq!(
         commands([2, 3, 4], &[2, 3]),

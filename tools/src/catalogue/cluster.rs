@@ -20,7 +20,7 @@ entries! {
         explanation: "Both ends name their cluster in the handshake, and the two numbers differ. The connection is closed \
             before any other message, so a test cluster that connects to a production address by mistake does no harm there." }
     WRONG_VERSION { code: "E4004", title: "the other end uses another protocol version", exit: Failed,
-        fix: ["run the same release on both ends; after quorate upgrade, nodes with an older version are refused"],
+        fix: ["run the same release on both ends; after quorate cluster upgrade, nodes with an older version are refused"],
         explanation: "The two ends have no protocol version in common. The connection was closed in the handshake, before any \
             request was sent. Both ends continue to serve others." }
     DEGRADED { code: "E4005", title: "the cluster is degraded", exit: Unhealthy,
@@ -41,7 +41,7 @@ entries! {
             groups to different cores or apply an entry differently. The connection is closed before any other message." }
     NO_HISTORY { code: "E4008", title: "the group's history cannot be read", exit: Failed,
         fix: ["quorate status  shows whether the nodes answer; then try again, with more --timeout",
-              "quorate cold verify --cold <address>  checks what is stored"],
+              "quorate backup verify --cold <address>  checks what is stored"],
         explanation: "Old entries are read from a node's log, from its sealed segments, or from the object store. If one \
             node's copy is damaged or the store does not answer it in time, the other nodes are tried until the timeout. \
             Entries that have expired or were never archived do not cause this error, and are reported as gaps." }
@@ -73,7 +73,7 @@ entries! {
             after the requested time does not cause this error, and is shown as created later." }
     IMPORT_INTO_OTHERS { code: "E4013", title: "the cluster holds data that was not imported from this source", exit: Failed,
         fix: ["import into an empty cluster, which quorate format creates",
-            "if you are resuming an import, check --from and --from-cluster"],
+            "if you are resuming an import, check --source and --from-cluster"],
         explanation: "Imported accounts and transfers keep their timestamps, and timestamps must always increase. A cluster \
             that already has other accounts or transfers therefore cannot import a history. Nothing was changed. An \
             interrupted import resumes if it is started again with the same source." }
@@ -101,30 +101,30 @@ entries! {
             set_credit_limits. Nothing was changed. Only accounts with the flag debits_must_not_exceed_credits or \
             credits_must_not_exceed_debits have a credit limit, and those flags are set when an account is created." }
     LIMITS_FIXED { code: "E4018", title: "the group cannot report or raise its limits", exit: Failed,
-        fix: ["install this version on every node, then:  quorate upgrade"],
+        fix: ["install this version on every node, then:  quorate cluster upgrade"],
         explanation: "All replicas of a group must agree on when a table is full. Limits can therefore be raised only after \
             every node runs a version that supports it, and the cluster has been upgraded to level 2. Nothing was changed in \
             this group." }
     ORDER_REFUSED { code: "E4040", title: "the members cannot be changed in this way", exit: Failed,
-        fix: ["show the members and the state of the latest change:  quorate members"],
+        fix: ["show the members and the state of the latest change:  quorate cluster members"],
         explanation: "The membership change is not valid for the current cluster, and the cause says why. Nodes are \
             identified by their ids, and the id of a removed node is never used again. If two changes are requested at the \
             same time, one is refused. Clients are served as before." }
     NOT_UPGRADED { code: "E4041", title: "the cluster is not upgraded", exit: Failed,
-        fix: ["install the newer version on one node at a time, then run:  quorate upgrade",
-            "if a node is permanently lost:  quorate upgrade --without NODE"],
-        explanation: "A cluster uses only the formats and operations of the version that formatted it until quorate upgrade \
+        fix: ["install the newer version on one node at a time, then run:  quorate cluster upgrade",
+            "if a node is permanently lost:  quorate cluster upgrade --without NODE"],
+        explanation: "A cluster uses only the formats and operations of the version that formatted it until quorate cluster upgrade \
             raises its level. Until then a downgrade is possible. Raising the level requires that every node answers and \
             runs a version that supports the new level. Membership changes require level 2. Nothing was changed." }
     ORDER_UNFINISHED { code: "E4042", title: "the change is not complete yet", exit: Failed,
         fix: ["start the nodes that the cause names, and run the same command again",
-            "or cancel the addition of a node:  quorate members --remove NODE"],
+            "or cancel the addition of a node:  quorate cluster members --remove NODE"],
         explanation: "The time given with --timeout has passed. Groups that have already received the change continue with \
             it by themselves. Running the same command again sends it to the other groups and waits again. Do not stop a \
             node that is being removed before the command has succeeded." }
     MAP_NOT_EVERYWHERE { code: "E4060", title: "not every node is known to have this map of regions", exit: Failed,
         fix: ["copy the map to the node that the cause names, wait for `quorate status --bank --until same-map`, then run the same command again",
-            "if that node is permanently lost, remove it from its cluster:  quorate members --remove NODE"],
+            "if that node is permanently lost, remove it from its cluster:  quorate cluster members --remove NODE"],
         explanation: "A node with an older map still accepts payments and decisions from a surviving node of a cluster that \
             has been replaced. A reconciliation therefore begins only when every node of every region reports the clusters \
             and the `succeeds` of the given map. The maps may differ in anything else. Nothing was changed." }
@@ -134,12 +134,12 @@ entries! {
             the answers of all groups. The payments that were settled before the failure stay settled, and a repetition \
             books nothing twice. Every node must run a version that has this command." }
     SOURCE_EMPTY { code: "E4085", title: "the source of the import is empty", exit: Unhealthy,
-        fix: ["check that --from and --from-cluster name the TigerBeetle cluster that your applications use"],
+        fix: ["check that --source and --from-cluster name the TigerBeetle cluster that your applications use"],
         explanation: "The source answers, but it has no account. An import would copy nothing, and its comparison of \
             the balances would prove nothing, so it does not report success. Nothing was changed in either cluster." }
     NO_TRANSFER { code: "E4100", title: "there is no such transfer", exit: Failed,
         fix: ["check the id; in hexadecimal it begins with 0x",
-            "quorate statement ACCOUNT  lists the transfers of an account with their ids"],
+            "quorate account statement ACCOUNT  lists the transfers of an account with their ids"],
         explanation: "No group of the cluster has a transfer with this id. A transfer that the ledger has refused is not \
             stored, although its id may be spent. If the command that made it had no answer, repeat that command with the same id." }
     RULES_REFUSED { code: "E4110", title: "the cluster cannot take this version of the rules", exit: Failed,
@@ -147,7 +147,7 @@ entries! {
         explanation: "A version must name this cluster and have the next number. Two approvers of the version before must have \
             signed it, and the present nodes and stores must obey its residency. The cluster's rules are unchanged." }
     RULES_UNREADABLE { code: "E4111", title: "the cluster does not answer questions about rules", exit: Failed,
-        fix: ["run  quorate upgrade  once every node runs this version",
+        fix: ["run  quorate cluster upgrade  once every node runs this version",
             "use an auditor's certificate; without TLS, the client `local` needs the right to read all ledgers"],
         explanation: "Rules need level 5, and the lookups of marks and totals need level 6. The audit trail and the explanations of refusals concern all ledgers, so a client \
             whose rights are limited to some of them cannot read those. Nothing was changed." }

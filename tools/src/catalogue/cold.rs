@@ -19,7 +19,7 @@ entries! {
             uploaded yet stay on the local disk, and their upload is retried with backoff. A local copy is deleted only \
             after the complete segment has been read back from the store." }
     COLD_DAMAGED { code: "E6003", title: "data in the object store is damaged", exit: Unhealthy,
-        fix: ["quorate cold verify --cold <address>  lists every damaged object",
+        fix: ["quorate backup verify --cold <address>  lists every damaged object",
               "restore these objects from another copy of the bucket; a replica that still has the segment stores it again once the damaged object is deleted"],
         explanation: "An object fails its checksum, cannot be decrypted with its key, or has content that does not match its \
             name. Quorate never overwrites objects, so the cause is corruption, a truncated copy or a manual change. Damaged \
@@ -31,13 +31,13 @@ entries! {
             key file (envelope encryption). Without that key nobody can read the object. If the key was destroyed on \
             purpose, to erase data, this error is expected." }
     COLD_UNKNOWN_SEGMENT { code: "E6005", title: "no such segment in the object store", exit: Failed,
-        fix: ["quorate cold ls --cold <address>  lists what is there"],
+        fix: ["quorate backup ls --cold <address>  lists what is there"],
         explanation: "The group's manifest has no segment with this index. It was never stored, is still on the local disks, or \
             has expired. Other segments of the group are not affected." }
     LOSS_UNCERTAIN { code: "E6020", title: "it is not certain which rows are lost", exit: Failed,
-        fix: ["start all nodes, or remove those that will not come back:  quorate members",
+        fix: ["start all nodes, or remove those that will not come back:  quorate cluster members",
               "drop --cold-previous if that store will not answer again",
-              "show the lost rows again:  quorate cold accept-loss"],
+              "show the lost rows again:  quorate backup accept-loss"],
         explanation: "A cluster gives up only the rows that the group's leader has looked for on every node and in every \
             store, and whose number you have confirmed. Nothing was changed in this group." }
 }

@@ -29,7 +29,7 @@ entries! {
         explanation: "The format version of the folder, of a segment or of a group's state is unknown to this binary. Nothing was \
             changed, so the newer version can still use the folder." }
     FOLDER_OF_ANOTHER { code: "E3006", title: "the data folder belongs to another cluster or node", exit: Failed,
-        fix: ["check --data-dir, --cluster, and which disk is mounted there:  quorate inspect --data-dir <folder>"],
+        fix: ["check --data-dir, --cluster, and which disk is mounted there:  quorate debug inspect --data-dir <folder>"],
         explanation: "The folder, or the log in it, belongs to a different cluster or node than the one requested. Running \
             one node's log under another node's id would break the safety of Raft in all its groups." }
     NO_DIRECT_IO { code: "E3007", title: "the file system does not support direct I/O", exit: Environment,
@@ -45,11 +45,11 @@ entries! {
             the status busy." }
     LOG_DAMAGED { code: "E3009", title: "the log cannot be read as this node's log", exit: Unhealthy,
         fix: ["keep the folder unchanged, and format a new one with the node's id: the node then recovers from its peers",
-            "quorate inspect --data-dir <folder> shows the extent of the damage"],
+            "quorate debug inspect --data-dir <folder> shows the extent of the damage"],
         explanation: "Either the log has valid checksums but does not belong to this node, or none of it can be read. Single \
             damaged records do not cause this error. With those the node starts, and the affected groups neither vote nor \
             count towards quorums until they have fetched the lost entries from their peers. quorate status lists such \
-            groups, and quorate inspect lists the records. An incomplete write at the end of the log is discarded, because \
+            groups, and quorate debug inspect lists the records. An incomplete write at the end of the log is discarded, because \
             it was never acknowledged." }
     DISK_FAILED { code: "E3010", title: "the disk refused a write", exit: Failed,
         fix: ["look for the device in the kernel's log (dmesg), replace it, and format the new disk with the node's number"],
@@ -66,17 +66,17 @@ entries! {
     FILE_UNREADABLE { code: "E3012", title: "the file or folder to inspect cannot be read", exit: Failed,
         fix: ["check the path, and that this user may read it"],
         explanation: "The path does not exist, this user may not read it, or the disk returned an error. A readable file \
-            with damaged content does not cause this error, because quorate inspect reports such damage as its result. \
+            with damaged content does not cause this error, because quorate debug inspect reports such damage as its result. \
             Nothing was changed." }
     NOT_SEALED { code: "E3013", title: "the file is not a sealed segment", exit: Failed,
-        fix: ["quorate inspect --data-dir <folder> reads the log's own files",
-              "quorate inspect integrity <folder> finds the sealed segments below a folder"],
+        fix: ["quorate debug inspect --data-dir <folder> reads the log's own files",
+              "quorate debug inspect integrity <folder> finds the sealed segments below a folder"],
         explanation: "A sealed segment begins with the bytes QUORSEG and ends with a footer that identifies it. This file \
             has neither, so it is another kind of file, or both of its ends are damaged." }
     READER_AHEAD { code: "E3014", title: "the reader of changes is ahead of the ledger", exit: Failed,
-        fix: ["if the ledger was restored from a backup: read it again with --from 0, and compare it with what you have processed",
+        fix: ["if the ledger was restored from a backup: read it again with --first 0, and compare it with what you have processed",
             "if the rules have taken a ledger from this client's right `read`: go on from an earlier change in a ledger that it has kept",
-              "otherwise check --from, --after, --ledger and --cluster: each group has its own numbers"],
+              "otherwise check --first, --after, --ledger and --cluster: each group has its own numbers"],
         explanation: "A ledger that is restored from a backup loses its latest changes, and reuses their numbers for new \
             ones. A reader that simply continued would keep changes that no longer exist and would skip the new ones. All \
             lines up to the time of the backup are still valid, and --after accepts the cursor of any of them." }

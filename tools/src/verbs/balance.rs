@@ -1,4 +1,4 @@
-//! `quorate balance` shows the balances of accounts at any point in time, or their debits and
+//! `quorate account balance` shows the balances of accounts at any point in time, or their debits and
 //! credits by period.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,15 +31,15 @@ pub(super) mod times;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate balance 1001 1002 --cluster 1 --addresses 127.0.0.1:4000
-  quorate balance 0x3e9 --at 2026-06-30 --cluster 1 --addresses 127.0.0.1:4000
-  quorate balance 1001 --from 2026-01 --to 2026-06 --every month --time-zone Asia/Tokyo --cluster 1 --addresses 127.0.0.1:4000
+  quorate account balance 1001 1002 --cluster 1 --addresses 127.0.0.1:4000
+  quorate account balance 0x3e9 --at 2026-06-30 --cluster 1 --addresses 127.0.0.1:4000
+  quorate account balance 1001 --since 2026-01 --to 2026-06 --every month --time-zone Asia/Tokyo --cluster 1 --addresses 127.0.0.1:4000
 
 A time may name its zone, as in 2026-06-30T14:05+02:00 or \"2026-06-30 14:05 Europe/Berlin\". A day \
-or a month means its start for --from and --before, and its end for --at and --to. Ranges adjoin \
-exactly if one has --before TIME and the next --from TIME.";
+or a month means its start for --since and --before, and its end for --at and --to. Ranges adjoin \
+exactly if one has --before TIME and the next --since TIME.";
 
-/// Flags of `quorate balance`.
+/// Flags of `quorate account balance`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {

@@ -23,7 +23,7 @@ use crate::quantity::parse_days;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate cert new --domain bank.example --cluster 7 --nodes 3 --out tls
+  quorate cert new --domain bank.example --cluster 7 --node-count 3 --out tls
   quorate cert add client payments --out tls
   quorate cert new --domain bank.example --regions de,us --out bank
   quorate cert renew tls/node-1 tls/node-2

@@ -38,7 +38,7 @@ use crate::quantity::parse_positive_duration;
 const EXAMPLES: &str = "\
 Examples:
   quorate changes --addresses 127.0.0.1:4000 --all --follow
-  quorate changes --cluster 1 --addresses 127.0.0.1:4000 --ledger 978 --from 120000 --follow
+  quorate changes --cluster 1 --addresses 127.0.0.1:4000 --ledger 978 --first 120000 --follow
 
 Each line has a cursor. To resume after an interruption, pass the cursor of the last \
 line that you have processed to --after. The command fails if the ledger no longer has that \
@@ -163,7 +163,7 @@ fn print_group(
         let overlap = u64::from(next > 0);
         let page = feed.read(next - overlap, left.saturating_add(overlap))?;
         let (mut anchor, mut changes) = (None, &page[..]);
-        // The number before `--from` may be a gap, and the page then begins with a wanted change.
+        // The number before `--first` may be a gap, and the page then begins with a wanted change.
         if cursor.is_none() && page.first().is_some_and(|first| first.number.get() >= next) {
             changes = &page[..left.min(page.len() as u64) as usize];
         } else if let Some(number) = next.checked_sub(1) {

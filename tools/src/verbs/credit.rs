@@ -1,4 +1,4 @@
-//! `quorate credit` shows the credit limit of an account and its history, and sets a new limit.
+//! `quorate account credit` shows the credit limit of an account and its history, and sets a new limit.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -19,13 +19,13 @@ use crate::quantity::parse_positive_duration;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate credit --cluster 1 --addresses 127.0.0.1:4000 --ledger 978 --account 7
-  quorate credit --cluster 1 --addresses 127.0.0.1:4000 --ledger 978 --account 7 --set 500000
+  quorate account credit --cluster 1 --addresses 127.0.0.1:4000 --ledger 978 --account 7
+  quorate account credit --cluster 1 --addresses 127.0.0.1:4000 --ledger 978 --account 7 --set 500000
 
 The account must have the flag debits_must_not_exceed_credits or credits_must_not_exceed_debits. \
 A limit of 0 withdraws the credit.";
 
-/// Flags of `quorate credit`.
+/// Flags of `quorate account credit`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {

@@ -256,7 +256,7 @@ fn welcome(demo: &Demo) -> String {
         "\nTry these in another terminal:\n\n  \
          curl http://{}/v1/transfers -H 'content-type: application/json' -d '[{transfers}]'\n  \
          curl http://{}/v1/accounts/{payee}\n  \
-         quorate statement {payer} --cluster 1 --addresses {}\n\n{}",
+         quorate account statement {payer} --cluster 1 --addresses {}\n\n{}",
         first.api,
         shown.api,
         first.address,

@@ -143,10 +143,10 @@ quorate start --data-dir /var/lib/quorate --tigerbeetle 127.0.0.1:3000
         question: "How do I move from TigerBeetle?",
         text: "\
 # Copy the history while TigerBeetle is still in use. You can repeat this.
-quorate import --from 10.0.0.1:3000,10.0.0.2:3000,10.0.0.3:3000 --from-cluster 0 --cluster 7 --addresses 10.0.1.1:4000 --ahead
+quorate import --source 10.0.0.1:3000,10.0.0.2:3000,10.0.0.3:3000 --from-cluster 0 --cluster 7 --addresses 10.0.1.1:4000 --ahead
 
 # Stop all writers. Then copy the rest and compare every account.
-quorate import --from 10.0.0.1:3000,10.0.0.2:3000,10.0.0.3:3000 --from-cluster 0 --cluster 7 --addresses 10.0.1.1:4000
+quorate import --source 10.0.0.1:3000,10.0.0.2:3000,10.0.0.3:3000 --from-cluster 0 --cluster 7 --addresses 10.0.1.1:4000
 ",
     },
     Topic {
@@ -157,10 +157,10 @@ quorate import --from 10.0.0.1:3000,10.0.0.2:3000,10.0.0.3:3000 --from-cluster 0
 quorate start --data-dir /var/lib/quorate --cold 's3://ledger/eu?region=eu-central-1'
 
 # Read a hundred entries of group 0, however old they are.
-quorate history --cluster 7 --addresses 10.0.0.1:4000,10.0.0.2:4000,10.0.0.3:4000 --from 120000
+quorate debug history --cluster 7 --addresses 10.0.0.1:4000,10.0.0.2:4000,10.0.0.3:4000 --index 120000
 
 # Check that everything stored is there and intact.
-quorate cold verify --cold 's3://ledger/eu?region=eu-central-1'
+quorate backup verify --cold 's3://ledger/eu?region=eu-central-1'
 ",
     },
     Topic {
@@ -182,7 +182,7 @@ quorate start --data-dir /data --io threads
 quorate explain E2104
 
 # Stop the node, then check that its data folder is intact.
-quorate inspect --data-dir /var/lib/quorate
+quorate debug inspect --data-dir /var/lib/quorate
 ",
     },
 ];

@@ -32,11 +32,11 @@ use crate::verbs::restore;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate export --addresses 127.0.0.1:4000 --to lake
-  quorate export --from s3://bank/de --to lake --follow
+  quorate export --addresses 127.0.0.1:4000 --out lake
+  quorate export --store s3://bank/de --out lake --follow
 
 The files are in the folders accounts and transfers. A second export into the same folder adds \
-only what is new, and fails if a restore has removed a transfer that was exported. With --from, \
+only what is new, and fails if a restore has removed a transfer that was exported. With --store, \
 no node is asked, and the ledger is rebuilt in a temporary folder (see TMPDIR).";
 
 /// Flags of `quorate export`.
@@ -141,7 +141,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         Some(address) => {
             let (cold_keys, keys) = (arguments.cold_keys.as_deref(), arguments.keys.as_deref());
             let mut backup = Backup {
-                session: Session::with_keys(address, "--from", cold_keys, keys)?,
+                session: Session::with_keys(address, "--store", cold_keys, keys)?,
                 copies: BTreeMap::new(),
                 folder: temporary_folder()?,
                 history: None,
@@ -219,7 +219,7 @@ impl Run<'_> {
         }
         if demands.is_encrypted && !std::mem::replace(&mut self.has_warned_of_keys, true) {
             log::warn!(
-                "the rules have `encrypted = true`, and Parquet files are not encrypted; keep --to on an encrypted volume"
+                "the rules have `encrypted = true`, and Parquet files are not encrypted; keep --out on an encrypted volume"
             );
         }
         Ok(())
@@ -266,7 +266,7 @@ impl Backup {
             "the export began with the backup of cluster {own}, and the store now has another history, of cluster {cluster}"
         );
         let fix = vec!["put the store back, or export the new one into an empty folder".to_owned()];
-        Err(Failure::new(&disk::READER_AHEAD, cause, "--from").with_fix(fix))
+        Err(Failure::new(&disk::READER_AHEAD, cause, "--store").with_fix(fix))
     }
 
     fn export(&mut self, run: &mut Run<'_>) -> Result<(), Failure> {
@@ -344,7 +344,7 @@ fn no_temporary_folder(error: &std::io::Error) -> Failure {
 }
 
 fn failure(error: &ExportError, arguments: &Arguments) -> Failure {
-    let place = |to: &Path| format!("--to {}", to.display());
+    let place = |to: &Path| format!("--out {}", to.display());
     match error {
         ExportError::Source(ChangesError::Client(error)) => {
             unanswered(error, arguments.nodes.places())

@@ -65,7 +65,7 @@ pub(crate) struct Arguments {
     pub(crate) groups: u64,
 
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..), help_heading = "Limits", help = format!(
-        "Maximum number of accounts in a group; `quorate limits` raises it later. The default \
+        "Maximum number of accounts in a group; `quorate cluster limits` raises it later. The default \
          grows automatically to what fits into a quarter of the memory [default: {}]",
         Limits::default().accounts_max
     ))]
@@ -88,7 +88,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "SIZE", default_value_t = 0, value_parser = parse_size, help_heading = "Limits")]
     pub(crate) preallocate: u64,
 
-    /// Copy the layout from these nodes of a running cluster; `quorate members --add` then makes
+    /// Copy the layout from these nodes of a running cluster; `quorate cluster members --add` then makes
     /// this node a member
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', requires = "address", conflicts_with_all = ["nodes", "cores", "groups", "accounts_max", "transfers_max"], help_heading = "Joining")]
     pub(crate) join: Vec<Place>,
@@ -221,7 +221,7 @@ fn join(arguments: &Arguments, address: &Place) -> Result<u32, Failure> {
     Ok(node)
 }
 
-/// Returns the node that `quorate members` has ordered at this place and that has not joined yet. A
+/// Returns the node that `quorate cluster members` has ordered at this place and that has not joined yet. A
 /// dead voter at the place does not count, because its replacement takes a new id.
 fn awaited_at(cluster: &members::Progress, place: &Place) -> Option<u32> {
     let addresses = place.resolve().unwrap_or_default();

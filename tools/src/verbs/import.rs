@@ -45,8 +45,8 @@ use transfers::Replay;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate import --from 10.0.0.1:3000,10.0.0.2:3000,10.0.0.3:3000 --from-cluster 0 --cluster 7 --addresses 10.0.1.1:4000 --dry-run
-  quorate import --from 127.0.0.1:3000 --from-cluster 0 --cluster 7 --addresses 127.0.0.1:4000
+  quorate import --source 10.0.0.1:3000,10.0.0.2:3000,10.0.0.3:3000 --from-cluster 0 --cluster 7 --addresses 10.0.1.1:4000 --dry-run
+  quorate import --source 127.0.0.1:3000 --from-cluster 0 --cluster 7 --addresses 127.0.0.1:4000
 
 Start with an empty cluster. Use --ahead to copy most of the history while TigerBeetle is still \
 in use. Then stop all applications that write to it, run the command without --ahead, and point \
@@ -275,7 +275,7 @@ fn say(said_at: &mut Option<u64>, what: impl FnOnce() -> String) {
 
 fn places(places: &[Place]) -> String {
     let places: Vec<String> = places.iter().map(ToString::to_string).collect();
-    format!("--from {}", places.join(","))
+    format!("--source {}", places.join(","))
 }
 
 fn silent(from: &[Place], error: &ClientError) -> Failure {

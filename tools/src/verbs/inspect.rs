@@ -1,4 +1,4 @@
-//! `quorate inspect` examines the data folder of a stopped node, or sealed segments, and changes
+//! `quorate debug inspect` examines the data folder of a stopped node, or sealed segments, and changes
 //! nothing.
 
 use std::path::PathBuf;
@@ -17,18 +17,18 @@ mod sealed_file;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate inspect --data-dir /var/lib/quorate
-  quorate inspect --data-dir /var/lib/quorate --core 1 --output json
-  quorate inspect wal --data-dir /var/lib/quorate
-  quorate inspect manifest --data-dir /var/lib/quorate
-  quorate inspect segment /var/lib/quorate/core-000/archive/sealed-00000000-00000000000000000001
-  quorate inspect integrity /var/lib/quorate
+  quorate debug inspect --data-dir /var/lib/quorate
+  quorate debug inspect --data-dir /var/lib/quorate --core 1 --output json
+  quorate debug inspect wal --data-dir /var/lib/quorate
+  quorate debug inspect manifest --data-dir /var/lib/quorate
+  quorate debug inspect segment /var/lib/quorate/core-000/archive/sealed-00000000-00000000000000000001
+  quorate debug inspect integrity /var/lib/quorate
 
 Without a subcommand it prints the folder's identity, its log segments, the last record of each \
 group, and any damage to the log. The exit code is 0 if the log is intact or only has a torn tail \
 from a crash, and 3 if it is damaged. A check that finds nothing to verify also ends with 3.";
 
-/// Flags of `quorate inspect`.
+/// Flags of `quorate debug inspect`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES, subcommand_negates_reqs = true)]
 pub(crate) struct Arguments {
@@ -50,7 +50,7 @@ pub(crate) struct Arguments {
     pub(crate) core: Option<u16>,
 }
 
-/// The subcommands of `quorate inspect`.
+/// The subcommands of `quorate debug inspect`.
 #[derive(Clone, Debug, Subcommand)]
 enum What {
     /// Examine the log of a stopped node: its segments, groups, torn tail and damage

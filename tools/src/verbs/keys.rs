@@ -26,7 +26,7 @@ const EXAMPLES: &str = "\
 Examples:
   quorate keys new /run/keys/region
   quorate keys rotate --keys file:/run/keys/region --data-dir /var/lib/quorate
-  quorate keys rotate --keys command:/usr/local/bin/kms --from file:/run/keys/region --cold s3://ledger/eu
+  quorate keys rotate --keys command:/usr/local/bin/kms --previous-keys file:/run/keys/region --cold s3://ledger/eu
   quorate keys check --keys file:newest-only --data-dir /var/lib/quorate --cold s3://ledger/eu
 
 The nodes may keep running during these commands. The exit code is 3 if some stored objects \

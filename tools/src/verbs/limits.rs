@@ -1,4 +1,4 @@
-//! `quorate limits` shows how full the tables of each group are, and raises their limits while the
+//! `quorate cluster limits` shows how full the tables of each group are, and raises their limits while the
 //! cluster runs.
 
 use std::fmt::Write;
@@ -23,13 +23,13 @@ use crate::quantity::parse_positive_duration;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate limits --cluster 1 --addresses 127.0.0.1:4000
-  quorate limits --cluster 1 --addresses 127.0.0.1:4000 --accounts-max 20000000
+  quorate cluster limits --cluster 1 --addresses 127.0.0.1:4000
+  quorate cluster limits --cluster 1 --addresses 127.0.0.1:4000 --accounts-max 20000000
 
 Limits are never lowered, so a group that already has a higher limit keeps it. If the command is \
 interrupted, run it again.";
 
-/// Flags of `quorate limits`.
+/// Flags of `quorate cluster limits`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {

@@ -1,4 +1,4 @@
-//! `quorate members` shows and changes the membership of a running cluster.
+//! `quorate cluster members` shows and changes the membership of a running cluster.
 
 mod change;
 mod report;
@@ -20,17 +20,17 @@ use crate::quantity::parse_positive_duration;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate members --cluster 7 --at 10.0.0.1:4000
-  quorate members --cluster 7 --at 10.0.0.1:4000 --add 4=10.0.0.4:4000,5=db5:4000
-  quorate members --cluster 7 --at 10.0.0.1:4000 --replace 3=10.0.0.6:4000
-  quorate members --cluster 7 --at 10.0.0.1:4000 --remove 4,5 --dry-run
-  quorate members --cluster 7 --at 10.0.0.1:4000 --rest 2
+  quorate cluster members --cluster 7 --addresses 10.0.0.1:4000
+  quorate cluster members --cluster 7 --addresses 10.0.0.1:4000 --add 4=10.0.0.4:4000,5=db5:4000
+  quorate cluster members --cluster 7 --addresses 10.0.0.1:4000 --replace 3=10.0.0.6:4000
+  quorate cluster members --cluster 7 --addresses 10.0.0.1:4000 --remove 4,5 --dry-run
+  quorate cluster members --cluster 7 --addresses 10.0.0.1:4000 --rest 2
 
 Prepare a new node with `quorate format --join` and start it. NEW is its HOST:PORT, or \
 ID=HOST:PORT if it is not running yet. The command returns when the change is complete, and can \
 safely be interrupted and run again.";
 
-/// Flags of `quorate members`.
+/// Flags of `quorate cluster members`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {

@@ -1,4 +1,4 @@
-//! `quorate profile` fetches a processor profile, or the slowest requests, from a running node's admin port.
+//! `quorate debug profile` fetches a processor profile, or the slowest requests, from a running node's admin port.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
@@ -22,9 +22,9 @@ use crate::verbs::start::operation::{self, USUAL_ADMIN, read_token};
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate profile
-  quorate profile --config node.toml --duration 30s --out busy.folded
-  quorate profile --admin 10.0.0.1:9640 --admin-token-file token --slow-requests
+  quorate debug profile
+  quorate debug profile --config node.toml --duration 30s --out busy.folded
+  quorate debug profile --admin 10.0.0.1:9640 --admin-token-file token --slowest
 
 The node samples itself, so neither perf nor root is needed. A file whose name ends in .svg gets a \
 flame graph for a browser. Any other gets folded stacks, which speedscope, Grafana and flamegraph.pl \
@@ -35,7 +35,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const PATIENCE: Duration = Duration::from_secs(120);
 const ANSWER_BYTES_MAX: u64 = 256 << 20;
 
-/// Flags of `quorate profile`.
+/// Flags of `quorate debug profile`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {

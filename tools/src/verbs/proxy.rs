@@ -21,10 +21,10 @@ use crate::relay::{Relay, parse_user};
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate proxy --to 10.0.0.1:3000,10.0.0.2:3000,10.0.0.3:3000 --tls tls/client-payments
-  quorate proxy --to 10.0.0.1:3000 --tls tls/client-payments --listen 127.0.0.1:3100
+  quorate proxy --gateways 10.0.0.1:3000,10.0.0.2:3000,10.0.0.3:3000 --tls tls/client-payments
+  quorate proxy --gateways 10.0.0.1:3000 --tls tls/client-payments --listen 127.0.0.1:3100
 
-The command prints the addresses to give to the client, one for each address in --to. It runs \
+The command prints the addresses to give to the client, one for each address in --gateways. It runs \
 until it receives SIGTERM or SIGINT.";
 
 /// Flags of `quorate proxy`.

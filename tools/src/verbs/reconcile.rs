@@ -1,4 +1,4 @@
-//! `quorate reconcile` settles the payments between regions after a cluster has lost data.
+//! `quorate payments reconcile` settles the payments between regions after a cluster has lost data.
 
 mod report;
 
@@ -22,8 +22,8 @@ use crate::{client, refusal};
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate reconcile --map bank.toml --region de=127.0.0.1:4001 --region us=127.0.0.1:4101 --dry-run
-  quorate reconcile --map bank.toml --region de=/etc/quorate/quorate.toml --region us=us.bank.example:4000 --tls us=us/client-ops --tls us=us/operator-ops
+  quorate payments reconcile --map bank.toml --region de=127.0.0.1:4001 --region us=127.0.0.1:4101 --dry-run
+  quorate payments reconcile --map bank.toml --region de=/etc/quorate/quorate.toml --region us=us.bank.example:4000 --tls us=us/client-ops --tls us=us/operator-ops
 
 Each payment that a restore has touched becomes whole, becomes absent, or is booked to suspense \
 accounts. The command can be repeated. Its exit code is 0 if all is settled, and 3 if not.";
@@ -31,7 +31,7 @@ accounts. The command can be repeated. Its exit code is 0 if all is settled, and
 /// The time by which the period begins before `--since`, because the regions' clocks differ.
 const CLOCK_MARGIN_NS: u64 = 60_000_000_000;
 
-/// Flags of `quorate reconcile`.
+/// Flags of `quorate payments reconcile`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {

@@ -1,4 +1,4 @@
-//! `quorate restore` prepares a node of a new cluster from a backup, or keeps a standby for it.
+//! `quorate backup restore` prepares a node of a new cluster from a backup, or keeps a standby for it.
 
 mod display;
 
@@ -26,17 +26,17 @@ use crate::{keys, refusal};
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate restore --from s3://bank/de --cluster 50 --node 1 --nodes 1=10.1.0.1:4000,2=10.1.0.2:4000,3=10.1.0.3:4000 --data-dir node
-  quorate restore --from file:///backup --at 2026-12-20T02:00:00Z --cluster 51 --node 1 --nodes 1=127.0.0.1:5000 --data-dir trial
-  quorate restore --follow --from s3://bank/de --cluster 50 --node 1 --nodes 1=10.1.0.1:4000 --data-dir standby
-  quorate restore --take-over --data-dir standby
+  quorate backup restore --store s3://bank/de --cluster 50 --node 1 --nodes 1=10.1.0.1:4000,2=10.1.0.2:4000,3=10.1.0.3:4000 --data-dir node
+  quorate backup restore --store file:///backup --at 2026-12-20T02:00:00Z --cluster 51 --node 1 --nodes 1=127.0.0.1:5000 --data-dir trial
+  quorate backup restore --follow --store s3://bank/de --cluster 50 --node 1 --nodes 1=10.1.0.1:4000 --data-dir standby
+  quorate backup restore --take-over --data-dir standby
 
 Run the command once for each node of the new cluster, all with the same --at, and then start the \
 nodes with a new, empty store in --cold, and after --in-place with the old one in --cold-previous. \
 The number of groups and the limits come from the backup. \
 The store is only read. An interrupted command can be repeated, and keeps what it has fetched.";
 
-/// Flags of `quorate restore`.
+/// Flags of `quorate backup restore`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
@@ -209,13 +209,13 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
                 .in_place
                 .then_some(" and this store in --cold-previous"),
         );
-        let accepts = ", and give the lost transfers up with quorate cold accept-loss";
+        let accepts = ", and give the lost transfers up with quorate backup accept-loss";
         text.extend((!restored.lost.is_empty()).then_some(accepts));
         text + "\n"
     })))
 }
 
-/// Returns the last nanosecond of `--at`, as `quorate balance` does.
+/// Returns the last nanosecond of `--at`, as `quorate account balance` does.
 fn time(arguments: &Arguments) -> Result<Option<u64>, Failure> {
     let zone = arguments.time_zone.clone().unwrap_or(TimeZone::UTC);
     let resolve = |typed: &Typed| typed.resolve(&zone, SystemClock.wall());
@@ -277,7 +277,7 @@ fn other_nodes(arguments: &Arguments, options: &RestoreOptions, origin: Origin) 
     let text = |path: &PathBuf| path.display().to_string();
     let is_whole = !arguments.take_over;
     let flags = [
-        ("--from", arguments.store.clone()),
+        ("--store", arguments.store.clone()),
         (
             "--from-cluster",
             is_whole.then(|| origin.cluster.to_string()),
@@ -305,7 +305,7 @@ fn other_nodes(arguments: &Arguments, options: &RestoreOptions, origin: Origin) 
         ("--accounts-dir", arguments.accounts_dir.as_ref().map(text)),
     ];
     let mut command = format!(
-        "quorate restore{}",
+        "quorate backup restore{}",
         if is_whole { "" } else { " --take-over" }
     );
     for (flag, value) in flags {
@@ -341,7 +341,7 @@ fn of_object(error: &ObjectError) -> &'static Entry {
 fn choice(error: &RestoreFailure) -> Option<(&'static Entry, Vec<String>)> {
     let at = |words: &str, time: &u64| format!("{words}:  --at {}", utc(*time));
     let give_up = "or give the old transfers up:  --in-place --accept-loss".to_owned();
-    let reach = "make the store reachable, or name a copy of it with --from".to_owned();
+    let reach = "make the store reachable, or name a copy of it with --store".to_owned();
     Some(match error {
         RestoreFailure::OnlySaved { saved_at, .. } => {
             let several =
@@ -354,7 +354,7 @@ fn choice(error: &RestoreFailure) -> Option<(&'static Entry, Vec<String>)> {
         }
         RestoreFailure::StoreBehind { standby_at, stored } => {
             let fix = vec![
-                "name a newer copy of the store with --from".to_owned(),
+                "name a newer copy of the store with --store".to_owned(),
                 at("or take over with the standby's own state", standby_at),
                 at(
                     "or go back, and give up the transfers that only the standby has",
@@ -365,7 +365,7 @@ fn choice(error: &RestoreFailure) -> Option<(&'static Entry, Vec<String>)> {
         }
         RestoreFailure::OtherHistory { saved_at, .. } => {
             let mut fix =
-                vec!["name the store that this folder has followed with --from".to_owned()];
+                vec!["name the store that this folder has followed with --store".to_owned()];
             let saved = saved_at.iter();
             fix.extend(saved.map(|time| at("or take over with the standby's own state", time)));
             fix.push("to restore the other history, choose an empty folder".to_owned());
@@ -389,29 +389,29 @@ fn choice(error: &RestoreFailure) -> Option<(&'static Entry, Vec<String>)> {
 /// Translates an error into the catalogue. `dir` is the data folder.
 pub(super) fn failure(error: &RestoreFailure, dir: &str) -> Failure {
     if let Some((entry, fix)) = choice(error) {
-        return Failure::new(entry, error.to_string(), "--from").with_fix(fix);
+        return Failure::new(entry, error.to_string(), "--store").with_fix(fix);
     }
     let (entry, place) = match error {
         RestoreFailure::Engine(engine::EngineError::ColdAddress { source, .. }) => {
-            return Failure::new(&cold::COLD_ADDRESS, source.to_string(), "--from");
+            return Failure::new(&cold::COLD_ADDRESS, source.to_string(), "--store");
         }
         RestoreFailure::Engine(error) => return refusal::of_engine(error, dir),
         RestoreFailure::Keys(error) => return keys::failure(error, dir),
-        RestoreFailure::NoStore(_) => (&cold::COLD_ADDRESS, "--from"),
+        RestoreFailure::NoStore(_) => (&cold::COLD_ADDRESS, "--store"),
         RestoreFailure::Route(
             RouteError::Lost { cause, .. }
             | RouteError::Keys { cause, .. }
             | RouteError::Store(cause),
         )
-        | RestoreFailure::Replay(ReplayError::Object(cause)) => (of_object(cause), "--from"),
+        | RestoreFailure::Replay(ReplayError::Object(cause)) => (of_object(cause), "--store"),
         RestoreFailure::Replay(ReplayError::ChapterLost { cause, .. }) => {
-            (of_object(cause), "--from")
+            (of_object(cause), "--store")
         }
-        RestoreFailure::Replay(ReplayError::OldHistory { .. }) => (&cold::COLD_DAMAGED, "--from"),
+        RestoreFailure::Replay(ReplayError::OldHistory { .. }) => (&cold::COLD_DAMAGED, "--store"),
         RestoreFailure::Route(
             RouteError::NewestUnusable { .. } | RouteError::MomentsMissing { .. },
-        ) => (&entries::NEWEST_LOST, "--from"),
-        RestoreFailure::Route(_) => (&entries::TIME_NOT_RESTORED, "--from and --at"),
+        ) => (&entries::NEWEST_LOST, "--store"),
+        RestoreFailure::Route(_) => (&entries::TIME_NOT_RESTORED, "--store and --at"),
         RestoreFailure::Replay(ReplayError::Disk(ArchiveError::Full)) => {
             let fix = "free space on that file system, and repeat the command".to_owned();
             return Failure::new(&disk::DISK_FULL, error.to_string(), dir).with_fix(vec![fix]);
@@ -428,7 +428,9 @@ pub(super) fn failure(error: &RestoreFailure, dir: &str) -> Failure {
         }
         RestoreFailure::SiteForbidden(_) => (&cluster::COPY_FORBIDDEN, "--location"),
         RestoreFailure::SameCluster(_) => (&entries::SAME_CLUSTER, "--cluster"),
-        RestoreFailure::OtherSource { .. } => (&entries::OTHER_BACKUP, "--from and --from-cluster"),
+        RestoreFailure::OtherSource { .. } => {
+            (&entries::OTHER_BACKUP, "--store and --from-cluster")
+        }
         RestoreFailure::OtherRestore(_) => (&entries::OTHER_RESTORE, dir),
         RestoreFailure::Finished(_) => (&entries::ALREADY_RESTORED, dir),
         RestoreFailure::NoStandby(_) => (&entries::NO_STANDBY, dir),

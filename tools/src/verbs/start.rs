@@ -163,7 +163,7 @@ pub(crate) struct Arguments {
 
     /// Retention of segments in the object store: keep (forever), expire:DAYS, or lock:DAYS, which
     /// also forbids deleting them earlier. A bucket with object lock enforces the lock in
-    /// compliance mode; in other stores only Quorate respects it, and `quorate cold verify` shows
+    /// compliance mode; in other stores only Quorate respects it, and `quorate backup verify` shows
     /// which case applies. Other units work too, as in expire:12h
     #[arg(long, requires = "cold", value_name = "CLASS", default_value = "keep", value_parser = stay)]
     pub(crate) cold_retention: Retention,

@@ -1,4 +1,4 @@
-//! `quorate trace` follows one payment through its groups, regions and decider.
+//! `quorate payments trace` follows one payment through its groups, regions and decider.
 //!
 //! Every group keeps the times at which it has reserved and ended its part. The command finds the
 //! transaction's number in one group, and then asks all groups of all given clusters.
@@ -28,13 +28,13 @@ use crate::table::columns;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate trace 4711 --region de=127.0.0.1:4001 --region us=127.0.0.1:4101
-  quorate trace 4711 --region de=/etc/quorate/node.toml --region north=north.bank.example:4000 --tls north=north/operator-ops
+  quorate payments trace 4711 --region de=127.0.0.1:4001 --region us=127.0.0.1:4101
+  quorate payments trace 4711 --region de=/etc/quorate/node.toml --region north=north.bank.example:4000 --tls north=north/operator-ops
 
 Each time comes from the clock of its own cluster. A payment that has failed keeps no ids of \
 transfers, so only its transaction number finds it. The exit code is 3 if no group knows the id.";
 
-/// Flags of `quorate trace`.
+/// Flags of `quorate payments trace`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {

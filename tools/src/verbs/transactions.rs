@@ -1,4 +1,4 @@
-//! `quorate transactions` lists the open cross-group transactions of a cluster, and the payments
+//! `quorate payments transactions` lists the open cross-group transactions of a cluster, and the payments
 //! that another region has lost in a restore.
 
 use std::fmt::Write;
@@ -26,8 +26,8 @@ use crate::quantity::{parse_cluster, parse_positive_duration};
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate transactions --cluster 49 --addresses 127.0.0.1:4000
-  quorate transactions --cluster 49 --addresses 127.0.0.1:4000 --dismiss 1
+  quorate payments transactions --cluster 49 --addresses 127.0.0.1:4000
+  quorate payments transactions --cluster 49 --addresses 127.0.0.1:4000 --dismiss 1
 
 A linked chain of transfers that spans several groups or regions runs as a transaction with \
 two-phase commit. It is open in a group from the time when the group accepts its part until \
@@ -38,7 +38,7 @@ const PAGE: u32 = 8_000;
 /// The maximum number of lines in the table. The JSON output lists all transactions.
 const LINES_MAX: usize = 100;
 
-/// Flags of `quorate transactions`.
+/// Flags of `quorate payments transactions`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
@@ -46,7 +46,7 @@ pub(crate) struct Arguments {
     pub(crate) nodes: Nodes,
 
     /// Stop reporting the payments that this cluster has lost in a restore, if you have settled
-    /// the difference without `quorate reconcile`. This changes no balance
+    /// the difference without `quorate payments reconcile`. This changes no balance
     #[arg(long, value_name = "CLUSTER", value_parser = parse_cluster)]
     pub(crate) dismiss: Option<u64>,
 
@@ -111,7 +111,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
                 if former.iter().any(|old| *old as u32 == open.decider_cluster) {
                     let old = open.decider_cluster;
                     open.waits_for = format!(
-                        "quorate reconcile, because cluster {old} was restored as {successor}"
+                        "quorate payments reconcile, because cluster {old} was restored as {successor}"
                     );
                 }
             }

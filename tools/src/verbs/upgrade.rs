@@ -1,4 +1,4 @@
-//! `quorate upgrade` raises the level of all groups to the highest one that every node's version
+//! `quorate cluster upgrade` raises the level of all groups to the highest one that every node's version
 //! supports.
 
 use std::time::Duration;
@@ -17,13 +17,13 @@ use crate::quantity::parse_positive_duration;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate upgrade --cluster 7 --at 10.0.0.1:4000 --dry-run
-  quorate upgrade --cluster 7 --at 10.0.0.1:4000
+  quorate cluster upgrade --cluster 7 --addresses 10.0.0.1:4000 --dry-run
+  quorate cluster upgrade --cluster 7 --addresses 10.0.0.1:4000
 
 First install the newer version on one node at a time. You can go back to the older version until \
 you run this command. Afterwards the cluster refuses nodes with the older version.";
 
-/// Flags of `quorate upgrade`.
+/// Flags of `quorate cluster upgrade`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {

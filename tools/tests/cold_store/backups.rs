@@ -1,4 +1,4 @@
-//! Tests that `quorate cold` says which times a real node's store can restore, proves it by a
+//! Tests that `quorate backup` says which times a real node's store can restore, proves it by a
 //! replay, and never passes a damaged backup or a store that is none.
 
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Tests `quorate profile` and the slowest requests on a node under load.
+//! Tests `quorate debug profile` and the slowest requests on a node under load.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

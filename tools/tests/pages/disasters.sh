@@ -77,12 +77,12 @@ first_payment() { pay 7 3001 1; backed_up store; }
 # Checks that the backup in the folder $1 has $2 payments and the old history, by restoring it.
 restores() {
   backed_up $1
-  quorate restore --from file://$PWD/$1 --cluster 77 --node 1 --nodes 1=127.0.0.1:4077 --data-dir check
+  quorate backup restore --store file://$PWD/$1 --cluster 77 --node 1 --nodes 1=127.0.0.1:4077 --data-dir check
   quorate start --data-dir check --cluster 77 --tigerbeetle 127.0.0.1:3077 &
   has 77 3077 $2
 }
 count_lost_rows() {
-  ROWS=$(quorate cold accept-loss --output json | python3 -c "import json, sys; print(json.load(sys.stdin)['rows_lost'])")
+  ROWS=$(quorate backup accept-loss --output json | python3 -c "import json, sys; print(json.load(sys.stdin)['rows_lost'])")
   HISTORY=lost
 }
 
@@ -105,7 +105,7 @@ after_all_disks() { rm -r store; has 8 3002 1; restores store-8 2; }
 
 before_wrong_bookings() { first_payment; GOOD=$PAID; pay 7 3001 2; backed_up store; }
 after_wrong_bookings() {
-  quorate balance 2 --cluster 8 --addresses 127.0.0.1:4011 --output json | grep '"credits_posted": *"\?10\b'
+  quorate account balance 2 --cluster 8 --addresses 127.0.0.1:4011 --output json | grep '"credits_posted": *"\?10\b'
   quorate transfer show 1000005 --cluster 8 --addresses 127.0.0.1:4011
   has 7 3001 2
 }
@@ -121,7 +121,7 @@ after_the_store() { rm -r replica; has 7 3001 2; restores store-2 3; }
 before_old_rows() {
   first_payment; lose_all
   for n in 1 2 3; do
-    quorate restore --from $STORE --from-cluster 7 --in-place --cluster 8 --node $n --nodes $NODES --data-dir node-$n
+    quorate backup restore --store $STORE --from-cluster 7 --in-place --cluster 8 --node $n --nodes $NODES --data-dir node-$n
   done
   export QUORATE_CLUSTER=8
   for n in 1 2 3; do PREVIOUS=$STORE STORE=file://$PWD/store-8 start $n; done

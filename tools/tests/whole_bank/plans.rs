@@ -143,7 +143,8 @@ fn a_running_bank_is_planned_within_its_map() {
         "{plan}"
     );
     assert!(
-        commands(US).starts_with("quorate members --cluster 1 --at DALLAS:4000 --add 2="),
+        commands(US)
+            .starts_with("quorate cluster members --cluster 1 --addresses DALLAS:4000 --add 2="),
         "{plan}"
     );
     assert!(

@@ -94,7 +94,7 @@ pub enum Check {
     None,
     /// Its content has a checksum, a hash or a tag, which every reader checks.
     Reader,
-    /// `quorate cold verify` reads it as well.
+    /// `quorate backup verify` reads it as well.
     Verify,
     /// The nodes scrub it as well. They store a lost one again as a later copy, which supersedes the
     /// earlier ones.

@@ -41,7 +41,7 @@ pub(super) struct Restored {
     pub(super) time: u64,
     pub(super) nodes: u32,
     pub(super) cores: u32,
-    /// The seconds until `quorate restore` had ended on all nodes.
+    /// The seconds until `quorate backup restore` had ended on all nodes.
     pub(super) restore_s: f64,
     /// The seconds from the same start until every group had acknowledged a new transfer.
     pub(super) serves_s: f64,

@@ -119,7 +119,7 @@ impl Loss {
         Ok(())
     }
 
-    /// Runs `quorate reconcile`, which must settle everything, and records what it lists.
+    /// Runs `quorate payments reconcile`, which must settle everything, and records what it lists.
     fn reconcile(&mut self, bank: &Bank) -> Result<(), BenchError> {
         let lost = &bank.regions[self.at];
         let mut command = lost.nodes().command();

@@ -7,7 +7,7 @@ use crate::error::ObjectError;
 #[non_exhaustive]
 pub enum Obstacle {
     /// A group is below level 5.
-    #[error("group {0} is below level 5; `quorate upgrade` turns the backup on")]
+    #[error("group {0} is below level 5; `quorate cluster upgrade` turns the backup on")]
     Level(u64),
     /// A group did not answer.
     #[error("group {0} does not answer")]

@@ -41,7 +41,7 @@ pub enum FaultKind {
     Machine(#[from] RestoreError),
     /// The file is a sealed segment whose header, footer or envelope is damaged, or whose content
     /// does not match the group and first entry in its name.
-    #[error("it is not a valid sealed segment; `quorate inspect segment` shows the damage")]
+    #[error("it is not a valid sealed segment; `quorate debug inspect segment` shows the damage")]
     Sealed,
     /// The state machine restored the snapshot, but the resulting digest differs from the one in
     /// the manifest.

@@ -32,7 +32,7 @@ fn ports_that_others_reach_are_told_with_the_command_that_closes_them() {
     for part in [
         "open_port",
         "10.0.0.1:4000 and 10.0.0.1:3000",
-        "quorate cert new --domain bank.example --cluster 7 --nodes 3 --out tls",
+        "quorate cert new --domain bank.example --cluster 7 --node-count 3 --out tls",
     ] {
         assert!(open[0].contains(part), "{part}: {}", open[0]);
     }

@@ -155,7 +155,7 @@ fn went_back(map: &Regions, cluster: u32) -> Trouble {
             "{partner} no longer has a payment that was posted here: it, or the cluster that \
                  decided the payment, was restored from a backup or formatted again, so the books disagree"
         ),
-        what_to_do: "quorate transactions shows since when; run quorate reconcile, which settles \
+        what_to_do: "quorate payments transactions shows since when; run quorate payments reconcile, which settles \
                          the difference and ends this report"
             .to_owned(),
     }
@@ -166,11 +166,11 @@ fn stuck(map: &Regions, cluster: u32) -> Trouble {
     let (cause, what_to_do) = match map.successor_of(cluster) {
         Some(_) => (
             format!("was restored from cluster {cluster}, and may have lost the end of a payment"),
-            "run quorate reconcile, which ends such payments",
+            "run quorate payments reconcile, which ends such payments",
         ),
         None => (
             "does not report how a payment ended".to_owned(),
-            "quorate transactions lists the payments; start that cluster, run quorate reconcile \
+            "quorate payments transactions lists the payments; start that cluster, run quorate payments reconcile \
                  if it was restored, or add it to `lost` in the map if it is gone permanently",
         ),
     };

@@ -96,7 +96,9 @@ pub enum Obstacle {
     )]
     UnknownDecider(u32),
     /// A group has no room to record the outcome.
-    #[error("a group has no room to record the outcome; raise its limits with `quorate limits`")]
+    #[error(
+        "a group has no room to record the outcome; raise its limits with `quorate cluster limits`"
+    )]
     Full,
     /// The map does not say which of this region's accounts are settlement accounts.
     #[error(

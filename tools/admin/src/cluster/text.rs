@@ -86,7 +86,7 @@ fn history_lines(node: &Node) -> Vec<String> {
     if places.rows_given_up > 0 {
         let rows = thousands(places.rows_given_up);
         lines.push(format!(
-            "lost rows: {rows} were given up; `quorate cold accept-loss` lists them"
+            "lost rows: {rows} were given up; `quorate backup accept-loss` lists them"
         ));
     }
     if places.rows_below_horizon > 0 {

@@ -1,4 +1,4 @@
-//! Computes the totals of an account's debits and credits by period, for `quorate balance`.
+//! Computes the totals of an account's debits and credits by period, for `quorate account balance`.
 //!
 //! The nodes support only periods of a fixed length. The periods of a calendar are therefore added
 //! up here from shorter ones.
@@ -135,7 +135,7 @@ fn periods(
             if first == 0 {
                 continue;
             }
-            // Without `--every` the single period starts at `--from`, or else at the first
+            // Without `--every` the single period starts at `--since`, or else at the first
             // transfer.
             let begin = match arguments.every {
                 Some(every) => every.begin(first, zone).max(from),

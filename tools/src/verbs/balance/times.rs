@@ -1,4 +1,4 @@
-//! Turns the times on the command line of `quorate balance` into timestamps, and chooses the time
+//! Turns the times on the command line of `quorate account balance` into timestamps, and chooses the time
 //! zone in which periods are cut and times are shown.
 
 use jiff::tz::TimeZone;
@@ -29,7 +29,7 @@ impl Times {
         };
         let (at, from) = (
             resolve("--at", &arguments.at)?,
-            resolve("--from", &arguments.since)?,
+            resolve("--since", &arguments.since)?,
         );
         let before = resolve("--before", &arguments.before)?;
         let last = resolve("--to", &arguments.to)?.map(|to| to.last);
@@ -38,7 +38,7 @@ impl Times {
         let ends = [first.or(last), last.or(first)].map(|end| end.unwrap_or(now).min(now));
         let zone = zone(arguments, &usual, ends)?;
         let shown = |instant| display_local(instant, &zone);
-        for (flag, moment) in [("--at", at), ("--from", from)] {
+        for (flag, moment) in [("--at", at), ("--since", from)] {
             if let Some(Moment { first, .. }) = moment.filter(|moment| moment.first > now) {
                 let (then, now) = (shown(first), shown(now));
                 let cause = format!("{then} is in the future: this machine's clock says {now}");
@@ -50,9 +50,9 @@ impl Times {
             let (first, last) = (shown(first), shown(last));
             let cause = format!("the period begins at {first} and ends before that, at {last}");
             let flags = if before.is_some() {
-                "--from and --before"
+                "--since and --before"
             } else {
-                "--from and --to"
+                "--since and --to"
             };
             return Err(Failure::new(&usage::VALUES_CONTRADICT, cause, flags));
         }

@@ -1,4 +1,4 @@
-//! `quorate bench --world` runs several regions on this machine, which pay each other over links
+//! `quorate bench world` runs several regions on this machine, which pay each other over links
 //! with realistic delays.
 
 use std::fmt::Display;

@@ -1,4 +1,4 @@
-//! `quorate statement` lists the transfers of an account with a running balance.
+//! `quorate account statement` lists the transfers of an account with a running balance.
 
 use clap::Args;
 use ledger::account::Account;
@@ -18,8 +18,8 @@ use crate::verbs::balance::{find_all, parse_id};
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate statement 2 --addresses 127.0.0.1:4000
-  quorate statement 2 --from 2026-06 --to 2026-06 --time-zone Europe/Berlin --output csv
+  quorate account statement 2 --addresses 127.0.0.1:4000
+  quorate account statement 2 --since 2026-06 --to 2026-06 --time-zone Europe/Berlin --output csv
 
 The balance is the posted credits minus the posted debits. A pending transfer or its void shows its \
 amount as reserved, and does not change the balance.";
@@ -38,7 +38,7 @@ const COLUMNS: [&str; 9] = [
 /// The number of transfers that one request asks for.
 const PAGE: u32 = 8_000;
 
-/// Flags of `quorate statement`.
+/// Flags of `quorate account statement`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
@@ -113,7 +113,7 @@ pub(crate) fn run(arguments: &Arguments, format: Format) -> Result<Answer, Failu
         page = next_page(&ledger, account, &mut filter)?;
         if statement.table.len() > ROWS_MAX {
             return Err(too_many_rows(
-                "choose a shorter period with --from and --to",
+                "choose a shorter period with --since and --to",
             ));
         }
     }
@@ -144,7 +144,7 @@ fn choose(ledger: &Ledger, arguments: &Arguments) -> Result<Account, Failure> {
 fn period(arguments: &Arguments) -> Result<(u64, u64), Failure> {
     let zone = &arguments.zone;
     let first = zone
-        .resolve("--from", arguments.since.as_ref())?
+        .resolve("--since", arguments.since.as_ref())?
         .map_or(0, |from| from.first);
     let to = zone
         .resolve("--to", arguments.to.as_ref())?
@@ -156,7 +156,7 @@ fn period(arguments: &Arguments) -> Result<(u64, u64), Failure> {
         Some(_) => Err(Failure::new(
             &usage::VALUES_CONTRADICT,
             "the period ends before it begins",
-            "--from",
+            "--since",
         )),
     }
 }

@@ -1,4 +1,4 @@
-//! `quorate cold accept-loss` shows which old rows no node and no store has, and gives them up.
+//! `quorate backup accept-loss` shows which old rows no node and no store has, and gives them up.
 
 use std::fmt::Write;
 use std::thread;
@@ -25,8 +25,8 @@ use crate::quantity::parse_positive_duration;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate cold accept-loss --cluster 1 --addresses 127.0.0.1:4000
-  quorate cold accept-loss --cluster 1 --addresses 127.0.0.1:4000 --rows 65536
+  quorate backup accept-loss --cluster 1 --addresses 127.0.0.1:4000
+  quorate backup accept-loss --cluster 1 --addresses 127.0.0.1:4000 --rows 65536
 
 Without --rows the command changes nothing, and its exit code is 3 if rows are lost. An accepted loss \
 cannot be taken back, so look for copies of the store and for its keys first.";
@@ -47,7 +47,7 @@ const ASK_EVERY: Duration = Duration::from_millis(200);
 /// The nanoseconds after which a question has the lost files examined again.
 const EXAMINED_NS: u64 = 2_500_000_000;
 
-/// Flags of `quorate cold accept-loss`.
+/// Flags of `quorate backup accept-loss`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {

@@ -1,4 +1,4 @@
-//! The part of `quorate cold ls` and `verify` that concerns the backup: the times that can be
+//! The part of `quorate backup ls` and `verify` that concerns the backup: the times that can be
 //! restored, the states, and an estimate of how long a restore takes.
 
 use std::collections::BTreeSet;
@@ -372,7 +372,7 @@ impl Damage {
 impl OldHistory {
     fn line(&self) -> String {
         let examined = match self.examined {
-            "names" => "only their names were examined, and quorate cold verify reads them",
+            "names" => "only their names were examined, and quorate backup verify reads them",
             "checksums" => {
                 "without keys, files that changed places or were given up cannot be told"
             }

@@ -1,4 +1,4 @@
-//! `quorate cold verify --replay`, which proves a backup by rebuilding its groups one at a time.
+//! `quorate backup verify --replay`, which proves a backup by rebuilding its groups one at a time.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +36,7 @@ struct ReplayedGroup {
     entries: u64,
 }
 
-/// Returns the last nanosecond of `--at`, as `quorate restore` does.
+/// Returns the last nanosecond of `--at`, as `quorate backup restore` does.
 pub(super) fn time(typed: &Typed) -> Result<u64, Failure> {
     let moment = typed.resolve(&TimeZone::UTC, SystemClock.wall());
     let moment = moment.map_err(|cause| Failure::new(&usage::COMMAND_LINE, cause, "--at"))?;

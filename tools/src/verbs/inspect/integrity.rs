@@ -1,4 +1,4 @@
-//! `quorate inspect integrity` verifies every byte of a stopped node's folder, or of all sealed
+//! `quorate debug inspect integrity` verifies every byte of a stopped node's folder, or of all sealed
 //! segments below any folder.
 //!
 //! - A folder with a `quorate.toml` belongs to a node, so its logs and the files in its manifests
@@ -25,8 +25,8 @@ use crate::failure::Failure;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate inspect integrity /var/lib/quorate
-  quorate inspect integrity /mnt/cold --output json
+  quorate debug inspect integrity /var/lib/quorate
+  quorate debug inspect integrity /mnt/cold --output json
 
 Sealed segments are recognized by their content, whatever their names are. In the data folder of \
 a stopped node, the logs, manifests, snapshots and chapters are verified too. The exit code is 3 \
@@ -39,7 +39,7 @@ const ENDS: usize = 128;
 /// The file that identifies a node's folder.
 const IDENTITY: &str = "quorate.toml";
 
-/// Flags of `quorate inspect integrity`.
+/// Flags of `quorate debug inspect integrity`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {

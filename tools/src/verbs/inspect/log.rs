@@ -1,4 +1,4 @@
-//! `quorate inspect wal` describes the log of each core of a stopped node: its segments, its
+//! `quorate debug inspect wal` describes the log of each core of a stopped node: its segments, its
 //! groups, a torn tail, and the location of any damage.
 
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use crate::choices::Output;
 use crate::failure::Failure;
 use crate::refusal;
 
-/// Flags of `quorate inspect wal` and `quorate inspect manifest`.
+/// Flags of `quorate debug inspect wal` and `quorate debug inspect manifest`.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Arguments {
     /// The data folder of a stopped node

@@ -1,4 +1,4 @@
-//! `quorate inspect manifest` lists the files that hold the state of a stopped node's groups, and
+//! `quorate debug inspect manifest` lists the files that hold the state of a stopped node's groups, and
 //! verifies that each exists and is intact.
 
 use std::fs;

@@ -1,4 +1,4 @@
-//! `quorate inspect segment` describes a sealed segment and verifies every byte of it.
+//! `quorate debug inspect segment` describes a sealed segment and verifies every byte of it.
 //!
 //! Every damaged block is reported. A file whose header or footer is damaged is described as far as
 //! it can be identified.
@@ -21,13 +21,13 @@ use crate::failure::Failure;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate inspect segment ./000001.segment
-  quorate inspect segment ./000001.segment --output json
+  quorate debug inspect segment ./000001.segment
+  quorate debug inspect segment ./000001.segment --output json
 
 The exit code is 3 if the segment is damaged. The output then shows the offset, group, entries \
 and remedy for each damaged part.";
 
-/// Flags of `quorate inspect segment`.
+/// Flags of `quorate debug inspect segment`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {

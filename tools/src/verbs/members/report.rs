@@ -1,4 +1,4 @@
-//! The report of `quorate members`, with the current and the intended role of each node and the
+//! The report of `quorate cluster members`, with the current and the intended role of each node and the
 //! failures that the cluster tolerates.
 
 use std::fmt;

@@ -1,4 +1,4 @@
-//! The report of `quorate reconcile`, as a JSON document and as text.
+//! The report of `quorate payments reconcile`, as a JSON document and as text.
 
 use std::fmt::Write;
 

@@ -236,7 +236,7 @@ pub(super) fn log(arguments: &LogArguments, format: Format) -> Result<Answer, Fa
                 ),
             };
             format!(
-                "{}{left_out}\nAll {} records form unbroken chains{since}.\nKeep this checkpoint outside of the cluster, and give it to --since next time:\n{checkpoint}\n",
+                "{}{left_out}\nAll {} records form unbroken chains{since}.\nKeep this checkpoint outside of the cluster, and give it to --checkpoint next time:\n{checkpoint}\n",
                 table.to_text(),
                 grouped(verified.into()),
             )

@@ -151,7 +151,7 @@ fn check_places(survey: &Survey<'_>, policy: &Policy, path: &Path) -> Result<Vec
         ));
     }
     if !breaches.is_empty() {
-        let fix = "restart the nodes with the right `location`, --keys and --cold, move them with `quorate members`, or change the file";
+        let fix = "restart the nodes with the right `location`, --keys and --cold, move them with `quorate cluster members`, or change the file";
         return Err(refused(breaches.join("\n"), path).with_fix(vec![fix.to_owned()]));
     }
     let is_unchecked = *residency != Default::default() || demanded > 0;

@@ -28,12 +28,12 @@ use crate::shard::sites::Sites;
 use crate::turn::decide;
 
 const MOVE_NODE: &str = "start the node at a permitted site with its `location` and keys, replace it with \
-    `quorate members`, or put a version of the rules that permits it";
+    `quorate cluster members`, or put a version of the rules that permits it";
 const CHANGE_STORE: &str = "restart the node with a --cold that the rules list under `stores`, or put a \
     version that lists this one";
 const ADD_KEYS: &str =
     "restart the node with --keys, or put a version of the rules without `encrypted`";
-const ADD_SITES: &str = "bring back the nodes of another site, or add one there with `quorate members`; \
+const ADD_SITES: &str = "bring back the nodes of another site, or add one there with `quorate cluster members`; \
     each node's `location` names its site";
 
 impl Sites {

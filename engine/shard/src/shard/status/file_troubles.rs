@@ -19,7 +19,7 @@ const FETCH_CHAPTER: &str = "start all nodes of the cluster: the chapter is fetc
 
 const FIND_HISTORY: &str = "start all nodes of the cluster with their usual --cold and keys. If the cluster has a \
     new object store, or was restored in place, name the earlier store in --cold-previous. Otherwise put the \
-    object back from a replica of the bucket. If it is gone for good, run `quorate cold accept-loss`";
+    object back from a replica of the bucket. If it is gone for good, run `quorate backup accept-loss`";
 
 const AWAIT_HISTORY: &str =
     "wait, and keep the other nodes and any store in --cold-previous until this has ended";

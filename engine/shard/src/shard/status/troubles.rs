@@ -26,7 +26,7 @@ const LOOK_AT_DISK: &str =
 const SET_CLOCK: &str = "set the machine's clock: check the time server with timedatectl, and the offset with chronyc tracking";
 const AWAIT_CLOCKS: &str = "check the nodes' clocks with timedatectl, and set them if they are behind. If they are right, wait: \
     timestamps never go back, so the ledger's time runs a tenth slower until the clocks have caught up";
-const LARGER_LIMITS: &str = "raise the limit while the cluster runs: quorate limits --accounts-max, --transfers-max or --pendings-max";
+const LARGER_LIMITS: &str = "raise the limit while the cluster runs: quorate cluster limits --accounts-max, --transfers-max or --pendings-max";
 const KEEP_PEERS: &str = "start all nodes of the cluster: they restore what is missing. If they all run and the group still has no leader, \
     `quorate status` names the node to start with --accept-loss";
 const CHOOSE_HISTORY: &str = "to keep the group's history, stop this node, move its folder aside, and replace its disk. To keep this replica's history, \

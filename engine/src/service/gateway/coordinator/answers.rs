@@ -142,7 +142,7 @@ impl Coordinator {
         let waits = lacks_room || head.status == Status::StateFull;
         if waits && !sessions::is_held(body) {
             let text = format!(
-                "clients wait: a table of group {} is full; `quorate limits` raises its limit",
+                "clients wait: a table of group {} is full; `quorate cluster limits` raises its limit",
                 head.group
             );
             self.counters.say(Severity::Warning, "table full", 0, text);

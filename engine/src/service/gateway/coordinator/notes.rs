@@ -79,12 +79,12 @@ impl Note {
             ),
             Self::NotAClient => "it is not a client: it sends replica messages".to_owned(),
             Self::ChainTooEarly => {
-                "a chain over several groups is refused: their level is too low; run `quorate upgrade`".to_owned()
+                "a chain over several groups is refused: their level is too low; run `quorate cluster upgrade`".to_owned()
             }
             Self::ChainRefused(status) => {
                 let why = match status {
                     CreateTransferStatus::FlagsAreMutuallyExclusive => {
-                        "its transfers in other regions, and all before `quorate upgrade`, may have no flag but linked"
+                        "its transfers in other regions, and all before `quorate cluster upgrade`, may have no flag but linked"
                     }
                     CreateTransferStatus::LinkedEventChainOpen => {
                         "its last transfer must not be linked"

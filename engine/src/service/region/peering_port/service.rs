@@ -238,7 +238,7 @@ impl<C: Copy + 'static> PeeringService<C> {
         if reply == Err(Status::Busy) {
             let (region, group) = (name_of(&self.map, cluster as u32), head.group);
             self.outputs.push(Output::Warning(format!(
-                "{region} has to wait: its open payments fill its share of group {group}; `quorate limits --pendings-max` raises all shares"
+                "{region} has to wait: its open payments fill its share of group {group}; `quorate cluster limits --pendings-max` raises all shares"
             )));
         }
         let (status, body) =

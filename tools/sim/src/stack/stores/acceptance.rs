@@ -1,4 +1,4 @@
-//! The operator's acceptance of lost rows, as `quorate cold accept-loss` carries it out, and its checks.
+//! The operator's acceptance of lost rows, as `quorate backup accept-loss` carries it out, and its checks.
 //!
 //! - Every stretch of rows that a leader offers to give up has a chapter that nobody has.
 //! - An old transfer is missed by a lookup or paid again only if such a stretch has its id and its time.
