@@ -81,7 +81,6 @@ pub fn check_certificate(bytes: &[u8]) -> bool {
     if let Ok(list) = text.parse::<Revoked>() {
         assert!(list.len() <= text.lines().count());
     }
-    crate::tls::stream::records::check(bytes);
     let verdict = begins_tls(bytes);
     for end in 0..bytes.len().min(16) {
         let earlier = begins_tls(&bytes[..end]);

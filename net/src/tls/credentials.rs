@@ -308,7 +308,7 @@ impl Credentials {
             .with_cert_resolver(current.identity.clone());
         config.alpn_protocols = vec![alpn];
         config.send_tls13_tickets = 0;
-        // Quorate's own record layer needs the traffic keys after the handshake.
+        // The alert `access_denied` needs the traffic key; see `Session::deny`.
         config.enable_secret_extraction = true;
         config.session_storage = Arc::new(NoServerSessionStorage {});
         Ok((Arc::new(config), examiner))

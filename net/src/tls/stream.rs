@@ -7,17 +7,14 @@
 //! - Dropping an encrypted wire sends `close_notify`, if the socket takes it at once.
 
 mod buffers;
-mod greeting;
-mod messages;
-pub(crate) mod records;
 mod secured;
+mod session;
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use rustls::AlertDescription;
 use rustls::client::UnbufferedClientConnection;
 use rustls::pki_types::ServerName;
 use rustls::server::UnbufferedServerConnection;
@@ -26,8 +23,8 @@ use crate::frame::MAGIC;
 use crate::tls::credentials::{Credentials, Protocol, Tally};
 use crate::tls::fault::Fault;
 use crate::tls::name::Holder;
-use crate::tls::stream::greeting::Greeting;
 use crate::tls::stream::secured::Secured;
+use crate::tls::stream::session::Session;
 
 /// The number of bytes that distinguish a TLS client's first record from other protocols.
 const FIRST_BYTES: usize = 11;
@@ -167,8 +164,8 @@ impl<S: Socket> Wire<S> {
         let nowhere = ServerName::from(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
         let (config, examiner) = credentials.client(protocol)?;
         let tls = UnbufferedClientConnection::new(config, nowhere)?;
-        let greeting = Greeting::Client(Box::new(tls));
-        let state = State::Secured(Box::new(Secured::new(greeting, examiner, credentials)));
+        let session = Session::Client(Box::new(tls));
+        let state = State::Secured(Box::new(Secured::new(session, examiner, credentials)));
         Ok(Wire::new(socket, state))
     }
 
@@ -247,8 +244,8 @@ impl<S: Socket> Wire<S> {
             self.state = if speaks_tls(&self.socket)? {
                 let (config, examiner) = credentials.server(*protocol).map_err(Fault::from)?;
                 let tls = UnbufferedServerConnection::new(config);
-                let greeting = Greeting::Server(Box::new(tls.map_err(Fault::from)?));
-                State::Secured(Box::new(Secured::new(greeting, examiner, credentials)))
+                let session = Session::Server(Box::new(tls.map_err(Fault::from)?));
+                State::Secured(Box::new(Secured::new(session, examiner, credentials)))
             } else if reception.takes_plain {
                 State::counted(credentials)
             } else {
@@ -292,20 +289,18 @@ impl<S: Socket> Wire<S> {
     /// # Errors
     /// Fails in the same cases as a write. After `WouldBlock`, call it again.
     pub fn finish(&mut self) -> io::Result<()> {
-        self.close(AlertDescription::CloseNotify)
+        match &mut self.state {
+            State::Secured(secured) => secured.close(&mut self.socket),
+            _ => Ok(()),
+        }
     }
 
     /// Ends this side's writing with the alert `access_denied`, for a valid certificate whose role
     /// may not use this port.
     pub fn deny(&mut self) {
-        // The connection is over, so an error does not matter.
-        let _ = self.close(AlertDescription::AccessDenied);
-    }
-
-    fn close(&mut self, alert: AlertDescription) -> io::Result<()> {
-        match &mut self.state {
-            State::Secured(secured) => secured.close(&mut self.socket, alert),
-            _ => Ok(()),
+        if let State::Secured(secured) = &mut self.state {
+            // The connection is over, so an error does not matter.
+            let _ = secured.deny(&mut self.socket);
         }
     }
 

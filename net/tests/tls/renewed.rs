@@ -103,7 +103,6 @@ fn keys_of_a_connection_are_exchanged_with_a_foreign_tls_library() {
             inbound.filled(count, 0);
         };
         assert_eq!(next(&mut stream).kind, Kind::WELCOME);
-        // In a debug build, the node updates its traffic key after every megabyte.
         for round in 0..16 {
             let body = bulk(round, MIB / 2);
             let request = Outgoing {

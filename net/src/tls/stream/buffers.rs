@@ -1,52 +1,66 @@
 //! Buffers for TLS records, shared by the connections of a thread. An idle connection has none.
 
 use std::cell::RefCell;
-use std::thread::LocalKey;
+
+use crate::tls::fault::Fault;
 
 /// The size of a buffer in bytes. It holds seven TLS records, which is little enough to stay in the
 /// processor's cache between the cipher and the socket.
 pub(super) const BUFFER_BYTES: usize = 120 << 10;
-/// The maximum number of free buffers of each kind that a thread keeps.
-const KEPT_MAX: usize = 8;
-
-type Kept = RefCell<Vec<Vec<u8>>>;
+/// The maximum number of free buffers that a thread keeps.
+const KEPT_MAX: usize = 16;
 
 thread_local! {
-    /// The free read buffers, whose length equals their capacity. `EMPTY` holds the free write
-    /// buffers.
-    static WHOLE: Kept = const { RefCell::new(Vec::new()) };
-    static EMPTY: Kept = const { RefCell::new(Vec::new()) };
+    static FREE: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Takes a buffer to read into, with arbitrary content.
-pub(super) fn take_whole() -> Vec<u8> {
-    let kept = WHOLE.with_borrow_mut(Vec::pop);
-    kept.unwrap_or_else(|| vec![0; BUFFER_BYTES])
+/// Takes a buffer of [`BUFFER_BYTES`] bytes, with arbitrary content.
+pub(super) fn take() -> Vec<u8> {
+    let kept = FREE.try_with(|free| free.borrow_mut().pop());
+    kept.ok().flatten().unwrap_or_else(|| vec![0; BUFFER_BYTES])
 }
 
-/// Takes an empty buffer to append records to.
-pub(super) fn take_empty() -> Vec<u8> {
-    let kept = EMPTY.with_borrow_mut(Vec::pop);
-    kept.unwrap_or_else(|| Vec::with_capacity(BUFFER_BYTES))
-}
-
-/// Puts a read buffer back on the thread's free list.
-pub(super) fn give_whole(buffer: Vec<u8>) {
-    give(&WHOLE, buffer);
-}
-
-/// Clears a write buffer and puts it back on the thread's free list.
-pub(super) fn give_empty(mut buffer: Vec<u8>) {
-    buffer.clear();
-    give(&EMPTY, buffer);
-}
-
-fn give(to: &'static LocalKey<Kept>, buffer: Vec<u8>) {
+/// Puts a buffer back on the thread's free list.
+pub(super) fn give(buffer: Vec<u8>) {
     // If the thread is exiting and its free list is gone, the buffer is simply dropped.
-    let _ = to.try_with(|kept| {
-        let mut kept = kept.borrow_mut();
-        if buffer.capacity() == BUFFER_BYTES && kept.len() < KEPT_MAX {
-            kept.push(buffer);
+    let _ = FREE.try_with(|free| {
+        let mut free = free.borrow_mut();
+        if buffer.len() == BUFFER_BYTES && free.len() < KEPT_MAX {
+            free.push(buffer);
         }
     });
+}
+
+/// Moves as many bytes as fit from the start of `source` to `target`, and returns their number.
+pub(super) fn drain(source: &mut &[u8], target: &mut [u8]) -> usize {
+    let (moved, rest) = source.split_at(source.len().min(target.len()));
+    target[..moved.len()].copy_from_slice(moved);
+    *source = rest;
+    moved.len()
+}
+
+/// The encrypted records that wait to be written.
+#[derive(Debug, Default)]
+pub(super) struct Outgoing {
+    pub(super) bytes: Vec<u8>,
+    /// The range of `bytes` that has not been written yet.
+    pub(super) unsent: std::ops::Range<usize>,
+}
+
+impl Outgoing {
+    pub(super) const fn room(&self) -> usize {
+        BUFFER_BYTES - self.unsent.end
+    }
+
+    /// Lets `write` fill the free space, and keeps as many bytes as it returns.
+    pub(super) fn append<E>(
+        &mut self,
+        write: impl FnOnce(&mut [u8]) -> Result<usize, E>,
+    ) -> Result<(), Fault> {
+        if self.bytes.is_empty() {
+            self.bytes = take();
+        }
+        self.unsent.end += write(&mut self.bytes[self.unsent.end..]).map_err(|_| Fault::Broken)?;
+        Ok(())
+    }
 }

@@ -5,8 +5,8 @@
 //! - After a TLS failure, incoming bytes are discarded until the socket closes.
 //! - `close_notify` ends one direction only, so this side can still send its replies.
 
-use std::io::{self, ErrorKind, IoSlice};
-use std::ops::Range;
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind, IoSlice, Read};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -15,19 +15,16 @@ use rustls::AlertDescription;
 use crate::tls::credentials::{Credentials, Tally};
 use crate::tls::fault::Fault;
 use crate::tls::stream::Socket;
-use crate::tls::stream::buffers::{self, BUFFER_BYTES};
-use crate::tls::stream::greeting::Greeting;
-use crate::tls::stream::records::{
-    Content, RECORD_BYTES_MAX, Records, may_be_record, record_bytes,
-};
+use crate::tls::stream::buffers::{self, BUFFER_BYTES, Outgoing};
+use crate::tls::stream::session::{Progress, Session, Task};
 use crate::tls::trust::{Belief, Trust};
 use crate::tls::verifier::Examiner;
 
 /// The maximum number of bytes that one read discards after a TLS failure. The read then reports
 /// the end of the stream, so that a flood cannot keep the core busy.
 const DISCARDED_BYTES_MAX: usize = 2 << 20;
-
-const _: () = assert!(RECORD_BYTES_MAX <= BUFFER_BYTES);
+/// The size of a record's header, which ends with the length of the rest.
+const HEADER_BYTES: usize = 5;
 
 #[derive(Debug)]
 pub(super) struct Secured {
@@ -37,9 +34,9 @@ pub(super) struct Secured {
     /// The other side's verified certificate, or `None` until the handshake is complete.
     pub(super) belief: Option<Belief>,
     incoming: Incoming,
-    /// The encrypted records that wait to be written. The first `sent` bytes are already written.
-    out: Vec<u8>,
-    sent: usize,
+    /// The plaintext of the last record for which the caller had no space.
+    unread: VecDeque<u8>,
+    out: Outgoing,
     /// The number of plaintext bytes that are encrypted in `out`, but not yet reported to the
     /// caller as written.
     sealed: usize,
@@ -47,30 +44,30 @@ pub(super) struct Secured {
     failed: Option<Fault>,
     /// True if the other side has sent `close_notify`.
     is_ended: bool,
+    /// True after this side's last record, or after a failure.
+    is_closed: bool,
     /// True if `is_heard` has sent its probe.
     is_probed: bool,
 }
 
 #[derive(Debug)]
 enum Stage {
-    /// The handshake is running. The number is the size of the complete records that rustls was
-    /// offered but has not consumed.
-    Greeting(Greeting, usize, Arc<Examiner>),
-    Open(Box<Records>),
+    Greeting(Session, Arc<Examiner>),
+    Open(Session),
     /// TLS has failed on this connection.
     Over,
 }
 
-/// The received bytes that have not been passed to the caller yet.
+/// The received bytes that rustls has not consumed yet.
 #[derive(Debug, Default)]
 struct Incoming {
     /// The receive buffer, which is empty and unallocated while no bytes are pending.
     bytes: Vec<u8>,
     filled: usize,
-    /// The range of `bytes` that holds the unread plaintext of the last decrypted record.
-    clear: Range<usize>,
-    /// The offset in `bytes` at which the next record begins.
+    /// The offset in `bytes` of the first such byte.
     next: usize,
+    /// The size of the complete records from there on that rustls is offered.
+    offered: usize,
 }
 
 impl Incoming {
@@ -78,12 +75,15 @@ impl Incoming {
     /// stream.
     fn fill(&mut self, socket: &mut impl Socket) -> io::Result<usize> {
         if self.bytes.is_empty() {
-            self.bytes = buffers::take_whole();
+            self.bytes = buffers::take();
         }
         if self.next > 0 {
             self.bytes.copy_within(self.next..self.filled, 0);
             self.filled -= self.next;
-            (self.clear, self.next) = (0..0, 0);
+            self.next = 0;
+        }
+        if self.filled == BUFFER_BYTES {
+            return Err(Fault::Broken.into());
         }
         let read = loop {
             match socket.read(&mut self.bytes[self.filled..]) {
@@ -93,88 +93,83 @@ impl Incoming {
         };
         self.filled += *read.as_ref().unwrap_or(&0);
         if self.filled == 0 {
-            buffers::give_whole(std::mem::take(&mut self.bytes));
+            buffers::give(std::mem::take(&mut self.bytes));
         }
         read
     }
 
-    /// Returns the size of the handshake's record at offset `at`, if that record has arrived
-    /// completely. rustls judges the size, and sends the alert for it.
-    fn record(&self, at: usize) -> Result<Option<usize>, Fault> {
-        let rest = &self.bytes[at..self.filled];
-        match may_be_record(rest) {
-            true => Ok(record_bytes(rest).filter(|bytes| *bytes <= rest.len())),
-            false => Err(Fault::NotTls),
-        }
+    /// Returns the bytes that follow the offered records.
+    fn rest(&self) -> &[u8] {
+        &self.bytes[self.next + self.offered..self.filled]
     }
 
-    /// Decrypts the next record, if it has arrived completely.
-    fn open(&mut self, records: &mut Records, out: &mut Vec<u8>) -> Result<Option<Content>, Fault> {
-        let start = self.next;
-        let Some((size, content)) = records.open(&mut self.bytes[start..self.filled], out)? else {
-            return Ok(None);
+    /// Offers one more record, if it has arrived completely. rustls judges its size, and sends the alert for it.
+    fn offer(&mut self) -> bool {
+        let [_, _, _, high, low, body @ ..] = self.rest() else {
+            return false;
         };
-        self.next += size;
-        if let Content::Data(clear) = &content {
-            self.clear = start + clear.start..start + clear.end;
+        let length = usize::from(u16::from_be_bytes([*high, *low]));
+        let is_complete = length <= body.len();
+        if is_complete {
+            self.offered += HEADER_BYTES + length;
         }
-        Ok(Some(content))
-    }
-
-    /// Copies unread plaintext into `space`, and returns the number of bytes.
-    fn give(&mut self, space: &mut [u8]) -> usize {
-        let count = self.clear.len().min(space.len());
-        let from = self.clear.start;
-        space[..count].copy_from_slice(&self.bytes[from..from + count]);
-        self.clear.start += count;
-        count
+        is_complete
     }
 }
 
 impl Secured {
     pub(super) fn new(
-        greeting: Greeting,
+        session: Session,
         examiner: Arc<Examiner>,
         credentials: &Credentials,
     ) -> Secured {
         Secured {
-            stage: Stage::Greeting(greeting, 0, examiner),
+            stage: Stage::Greeting(session, examiner),
             tally: Arc::clone(credentials.tally()),
             trust: Arc::clone(&credentials.trust),
             belief: None,
             incoming: Incoming::default(),
-            out: Vec::new(),
-            sent: 0,
+            unread: VecDeque::new(),
+            out: Outgoing::default(),
             sealed: 0,
             failed: None,
             is_ended: false,
+            is_closed: false,
             is_probed: false,
         }
     }
 
+    /// Lets rustls process the offered records and perform a task. It is not called again after a failure.
+    fn advance(&mut self, task: Task<'_>) -> Result<Progress, Fault> {
+        let (Stage::Greeting(session, _) | Stage::Open(session)) = &mut self.stage else {
+            return Err(Fault::Broken);
+        };
+        let incoming = &mut self.incoming;
+        let input = &mut incoming.bytes[incoming.next..][..incoming.offered];
+        let advanced = session.advance(input, task, &mut self.out);
+        let progress = advanced.inspect_err(|_| self.is_closed = true)?;
+        incoming.next += progress.used;
+        incoming.offered -= progress.used;
+        self.is_ended |= progress.is_ended;
+        Ok(progress)
+    }
+
     pub(super) fn greet(&mut self, socket: &mut impl Socket) -> io::Result<()> {
-        while let Stage::Greeting(greeting, seen, examiner) = &mut self.stage {
-            let input = self.incoming.next..self.incoming.next + *seen;
-            let advanced = greeting.advance(&mut self.incoming.bytes[input], &mut self.out);
-            let is_done = match advanced {
-                Ok(progress) => {
-                    self.incoming.next += progress.used;
-                    *seen -= progress.used;
-                    progress.is_done
+        while let Stage::Greeting(_, examiner) = &self.stage {
+            let examiner = Arc::clone(examiner);
+            match self.advance(Task::Protocol) {
+                Ok(_) if self.is_ended => {
+                    return Err(Fault::Told(AlertDescription::CloseNotify.into()).into());
                 }
+                Ok(progress) if progress.is_open => self.open()?,
+                Ok(_) => self.push(socket).and_then(|()| self.show_more(socket))?,
                 Err(fault) => {
                     let refused = examiner.take_verdict().and_then(Result::err);
                     // Try once to send the alert, so that the other side learns the reason.
                     let _ = self.push(socket);
                     return Err(refused.unwrap_or(fault.into()).into());
                 }
-            };
-            if is_done {
-                self.open()?;
-                break;
             }
-            self.push(socket)?;
-            self.show_more(socket)?;
         }
         match self.push(socket) {
             // The remaining handshake bytes are written before the first application data.
@@ -186,16 +181,12 @@ impl Secured {
     /// Makes one more complete record available to the handshake, and reads from the socket if
     /// necessary.
     fn show_more(&mut self, socket: &mut impl Socket) -> io::Result<()> {
-        let Stage::Greeting(_, seen, _) = &mut self.stage else {
-            return Ok(());
-        };
         loop {
-            if let Some(size) = self.incoming.record(self.incoming.next + *seen)? {
-                *seen += size;
-                return Ok(());
+            if !matches!(self.incoming.rest(), [] | [20..=23] | [20..=23, 3, ..]) {
+                return Err(Fault::NotTls.into());
             }
-            if self.incoming.filled - self.incoming.next == BUFFER_BYTES {
-                return Err(Fault::Broken.into());
+            if self.incoming.offer() {
+                return Ok(());
             }
             if self.incoming.fill(socket)? == 0 {
                 return Err(ErrorKind::UnexpectedEof.into());
@@ -205,31 +196,28 @@ impl Secured {
 
     /// Switches from the completed handshake to exchanging application data.
     fn open(&mut self) -> io::Result<()> {
-        let Stage::Greeting(greeting, _, examiner) =
-            std::mem::replace(&mut self.stage, Stage::Over)
+        let Stage::Greeting(session, examiner) = std::mem::replace(&mut self.stage, Stage::Over)
         else {
             return Ok(());
         };
         let chain = examiner.take_verdict().ok_or(Fault::NoCertificate)??;
-        let records = greeting.end()?;
         self.belief = Some(Belief::new(chain));
-        self.stage = Stage::Open(Box::new(records));
+        self.stage = Stage::Open(session);
         self.tally.secured.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }
 
     /// Writes all records that are ready.
     pub(super) fn push(&mut self, socket: &mut impl Socket) -> io::Result<()> {
-        while self.sent < self.out.len() {
-            match socket.write(&self.out[self.sent..]) {
+        while !self.out.unsent.is_empty() {
+            match socket.write(&self.out.bytes[self.out.unsent.clone()]) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
-                Ok(count) => self.sent += count,
+                Ok(count) => self.out.unsent.start += count,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }
         }
-        self.sent = 0;
-        buffers::give_empty(std::mem::take(&mut self.out));
+        buffers::give(std::mem::take(&mut self.out).bytes);
         Ok(())
     }
 
@@ -241,14 +229,26 @@ impl Secured {
         }
     }
 
-    /// Sends this side's last record, unless one was sent before.
-    pub(super) fn close(
-        &mut self,
-        socket: &mut impl Socket,
-        alert: AlertDescription,
-    ) -> io::Result<()> {
-        if let Stage::Open(records) = &mut self.stage {
-            records.close(alert, &mut self.out);
+    /// Returns true if this side may still send records.
+    const fn may_send(&self) -> bool {
+        matches!(self.stage, Stage::Open(_)) && !self.is_closed
+    }
+
+    /// Sends `close_notify`, unless this side has sent its last record.
+    pub(super) fn close(&mut self, socket: &mut impl Socket) -> io::Result<()> {
+        if self.may_send() {
+            self.is_closed = true;
+            self.advance(Task::Close)?;
+        }
+        self.push(socket)
+    }
+
+    /// Sends `access_denied`, unless this side has sent its last record.
+    pub(super) fn deny(&mut self, socket: &mut impl Socket) -> io::Result<()> {
+        if self.may_send()
+            && let Stage::Open(session) = std::mem::replace(&mut self.stage, Stage::Over)
+        {
+            session.deny(&mut self.out)?;
         }
         self.push(socket)
     }
@@ -259,12 +259,12 @@ impl Secured {
         if matches!(self.stage, Stage::Open(_)) && self.sealed == 0 {
             socket.stop_waiting();
             // The connection is over, so an error does not matter.
-            let _ = self.close(socket, AlertDescription::CloseNotify);
+            let _ = self.close(socket);
         }
     }
 
     pub(super) fn is_half_closed(&self) -> bool {
-        self.is_ended && matches!(&self.stage, Stage::Open(records) if !records.is_closed())
+        self.is_ended && self.may_send()
     }
 
     /// Returns whether the other side may still be reading after its `close_notify`.
@@ -273,9 +273,9 @@ impl Secured {
         // a record with a reset.
         let is_due =
             self.is_half_closed() && !self.is_probed && matches!(socket.peek(&mut [0]), Ok(0));
-        if is_due && let Stage::Open(records) = &mut self.stage {
+        if is_due {
             self.is_probed = true;
-            if records.probe(&mut self.out).is_err() {
+            if self.advance(Task::Probe).is_err() {
                 return false;
             }
         }
@@ -296,7 +296,7 @@ impl Secured {
         if is_distrusted || matches!(&read, Err(error) if Fault::of(error).is_some()) {
             // After an invalid record, its alert is already queued. A certificate that has lost its
             // trust gets no error alert, so that its holder connects again with a renewed one.
-            let _ = self.close(socket, AlertDescription::CloseNotify);
+            let _ = self.close(socket);
             self.stage = Stage::Over;
         }
         read
@@ -306,29 +306,37 @@ impl Secured {
     /// socket only while it has no plaintext to return.
     fn read_on(&mut self, socket: &mut impl Socket, space: &mut [u8]) -> io::Result<usize> {
         let mut given = 0;
-        while !self.is_ended
-            && let Stage::Open(records) = &mut self.stage
-        {
-            given += self.incoming.give(&mut space[given..]);
-            if given == space.len() {
-                return Ok(given);
-            }
-            match self.incoming.open(records, &mut self.out) {
-                Ok(Some(Content::End)) => self.is_ended = true,
-                Ok(Some(_)) => {}
-                Ok(None) if given > 0 => return Ok(given),
+        if matches!(self.stage, Stage::Open(_)) {
+            given = self.unread.read(space)?;
+        }
+        while given < space.len() && !self.is_ended && matches!(self.stage, Stage::Open(_)) {
+            if !self.incoming.offer() {
                 // Treat an end without `close_notify` as a normal end. Frames carry their length,
                 // so truncation is detected anyway.
-                Ok(None) => match self.incoming.fill(socket)? {
-                    0 => return Ok(0),
-                    _ => continue,
-                },
-                Err(fault) if given > 0 => {
-                    self.failed = Some(fault);
-                    return Ok(given);
+                if given > 0 || self.incoming.fill(socket)? == 0 {
+                    break;
                 }
-                Err(fault) => return Err(fault.into()),
+                continue;
             }
+            let mut unread = VecDeque::new();
+            let advanced = self.advance(Task::Receive(&mut |mut plaintext: &[u8]| {
+                given += buffers::drain(&mut plaintext, &mut space[given..]);
+                unread.extend(plaintext);
+            }));
+            self.unread = unread;
+            let fault = match advanced {
+                Ok(_) => continue,
+                Err(fault @ Fault::Told(_)) => fault,
+                Err(_) => Fault::Broken,
+            };
+            if given == 0 {
+                return Err(fault.into());
+            }
+            self.failed = Some(fault);
+            break;
+        }
+        if self.unread.is_empty() {
+            self.unread = VecDeque::new();
         }
         if given == 0 && matches!(self.stage, Stage::Over) {
             let mut rest = [0; 4096];
@@ -349,12 +357,10 @@ impl Secured {
         self.check()?;
         if self.sealed == 0 {
             self.push(socket)?;
-            let records = match &mut self.stage {
-                Stage::Open(records) if !records.is_closed() => records,
-                _ => return Err(ErrorKind::BrokenPipe.into()),
-            };
-            self.out = buffers::take_empty();
-            self.sealed = records.seal(slices, &mut self.out, BUFFER_BYTES)?;
+            if !self.may_send() {
+                return Err(ErrorKind::BrokenPipe.into());
+            }
+            self.sealed = self.advance(Task::Send(slices))?.sealed;
         }
         self.push(socket)?;
         Ok(std::mem::take(&mut self.sealed))
@@ -364,8 +370,8 @@ impl Secured {
 /// Returns the buffers to the thread's free lists, for other connections to use.
 impl Drop for Secured {
     fn drop(&mut self) {
-        buffers::give_whole(std::mem::take(&mut self.incoming.bytes));
-        buffers::give_empty(std::mem::take(&mut self.out));
+        buffers::give(std::mem::take(&mut self.incoming.bytes));
+        buffers::give(std::mem::take(&mut self.out).bytes);
     }
 }
 
