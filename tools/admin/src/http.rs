@@ -19,6 +19,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use engine::clock::SystemClock;
+use foundation::token_bucket::TokenBucket;
 use futures_lite::future;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -57,17 +58,23 @@ const CREDIT_NS: u64 = 5 * SECOND;
 const CONTENT_POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
 
-/// A leaky-bucket rate limiter. It holds the time at which all work done so far will be paid off.
-#[derive(Debug, Default)]
-struct Budget(u64);
+/// The processor time that the port may still spend.
+#[derive(Debug)]
+struct Budget(TokenBucket);
+
+impl Default for Budget {
+    fn default() -> Self {
+        Self(TokenBucket::of_time(CREDIT_NS))
+    }
+}
 
 impl Budget {
-    const fn allows(&self, now: u64) -> bool {
-        self.0 < now + CREDIT_NS
+    fn allows(&mut self, now: u64) -> bool {
+        self.0.available(now) > 0
     }
 
     fn spend(&mut self, work_ns: u64, now: u64) {
-        self.0 = self.0.max(now) + work_ns * PRICE;
+        self.0.spend(work_ns * PRICE, now);
     }
 }
 
