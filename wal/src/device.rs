@@ -21,9 +21,9 @@ pub(crate) mod lock;
 
 mod ahead;
 mod filler;
-#[cfg(target_os = "linux")]
-mod marks;
 mod sparse;
+#[cfg(target_os = "linux")]
+mod watermarks;
 
 use std::fmt;
 

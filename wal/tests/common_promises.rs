@@ -5,6 +5,7 @@ use wal::{AppendError, Kind, Lsn, ReadError};
 
 use crate::support::{
     Disk, FileDisk, Made, SEGMENT_BYTES, UringDisk, open, options, put, settle, shown,
+    shown_indexes,
 };
 
 macro_rules! on_every_device {
@@ -154,12 +155,7 @@ fn segments_are_recycled_when_released(disk: &impl Disk) {
     let mut opened = open(disk);
     assert_eq!(opened.report.damage, []);
     for group in 1..=2 {
-        let indexes: Vec<u64> = opened
-            .shown
-            .iter()
-            .filter(|(_, made)| made.group == group)
-            .map(|(_, made)| made.index)
-            .collect();
+        let indexes = shown_indexes(&opened, group);
         let first = indexes[0];
         assert!(first <= 381, "what was not released is there");
         assert!(
@@ -213,14 +209,7 @@ fn entries_are_read_back(disk: &impl Disk) {
     let mut answers = Vec::new();
     while let Some((token, answer)) = wal.next_read() {
         let records = answer.expect("the disk is sound");
-        let made = records.iter().map(|record| Made {
-            group: record.group,
-            index: record.index,
-            term: record.term,
-            kind: record.kind,
-            head: record.head.to_vec(),
-            payload: record.payload.to_vec(),
-        });
+        let made = records.iter().map(|record| Made::of(&record.lent()));
         answers.push((token, made.collect::<Vec<_>>()));
     }
     answers.sort_by_key(|(token, _)| *token);

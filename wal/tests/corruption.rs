@@ -26,8 +26,8 @@ fn open(disk: &MemoryDisk) -> Opened<MemoryDevice> {
 }
 
 /// Builds an idle log with several segments, two incarnations and three groups. It ends with an end
-/// marker.
-fn sample() -> (MemoryDisk, BTreeMap<u64, Made>) {
+/// marker. Also returns the records and the locations of their payloads, by LSN.
+fn sample() -> (MemoryDisk, BTreeMap<u64, Made>, BTreeMap<u64, (u32, u64)>) {
     let disk = MemoryDisk::new(SEGMENT_BYTES, 5);
     let mut appended = BTreeMap::new();
     for life in 0..2 {
@@ -53,7 +53,8 @@ fn sample() -> (MemoryDisk, BTreeMap<u64, Made>) {
         opened.wal.write_end_marker();
         settle(&mut opened.wal);
     }
-    (disk, appended)
+    let places = places(&disk, &appended);
+    (disk, appended, places)
 }
 
 /// Returns the slot and offset of each record's payload, by LSN.
@@ -63,6 +64,11 @@ fn places(disk: &MemoryDisk, appended: &BTreeMap<u64, Made>) -> BTreeMap<u64, (u
         .iter()
         .map(|(&lsn, made)| (lsn, payload_place(&image, made)))
         .collect()
+}
+
+fn shown_by_lsn(opened: &Opened<MemoryDevice>) -> BTreeMap<u64, &Made> {
+    let shown = opened.shown.iter();
+    shown.map(|(lsn, made)| (lsn.0, made)).collect()
 }
 
 fn names(damage: &Damage, made: &Made, place: (u32, u64)) -> bool {
@@ -83,11 +89,7 @@ fn check(
     places: &BTreeMap<u64, (u32, u64)>,
     context: &str,
 ) {
-    let shown: BTreeMap<u64, &Made> = opened
-        .shown
-        .iter()
-        .map(|(lsn, made)| (lsn.0, made))
-        .collect();
+    let shown = shown_by_lsn(opened);
     assert_eq!(
         shown.len(),
         opened.shown.len(),
@@ -173,8 +175,7 @@ fn check_losses(
 
 #[test]
 fn every_byte_flipped_once() {
-    let (disk, appended) = sample();
-    let places = places(&disk, &appended);
+    let (disk, appended, places) = sample();
     let image = disk.image();
     let (mut harmless, mut without_loss, mut with_loss) = (0, 0, 0);
     for (&slot, bytes) in &image {
@@ -190,12 +191,8 @@ fn every_byte_flipped_once() {
             let damaged = MemoryDisk::from_image(SEGMENT_BYTES, image.clone());
             damaged.flip(slot, offset as u64, (offset % 8) as u8);
             let opened = open(&damaged);
-            check(
-                &opened,
-                &appended,
-                &places,
-                &format!("slot {slot}, byte {offset}"),
-            );
+            let context = format!("slot {slot}, byte {offset}");
+            check(&opened, &appended, &places, &context);
             // One flipped bit destroys at most one record.
             assert!(
                 opened.shown.len() + 1 >= appended.len(),
@@ -221,8 +218,7 @@ fn every_byte_flipped_once() {
 
 #[test]
 fn every_sector_and_page_wiped() {
-    let (disk, appended) = sample();
-    let places = places(&disk, &appended);
+    let (disk, appended, places) = sample();
     let image = disk.image();
     for wiped in [512, PAGE] {
         for (&slot, bytes) in &image {
@@ -230,12 +226,8 @@ fn every_sector_and_page_wiped() {
                 for byte in [0, 0xFF] {
                     let damaged = MemoryDisk::from_image(SEGMENT_BYTES, image.clone());
                     damaged.edit(slot, |bytes| bytes[offset..offset + wiped].fill(byte));
-                    check(
-                        &open(&damaged),
-                        &appended,
-                        &places,
-                        &format!("slot {slot}, {wiped} at {offset}"),
-                    );
+                    let context = format!("slot {slot}, {wiped} at {offset}");
+                    check(&open(&damaged), &appended, &places, &context);
                 }
             }
         }
@@ -244,27 +236,21 @@ fn every_sector_and_page_wiped() {
 
 #[test]
 fn every_page_unreadable() {
-    let (disk, appended) = sample();
-    let places = places(&disk, &appended);
+    let (disk, appended, places) = sample();
     for slot in 0..disk.image().len() as u32 {
         for offset in (0..SEGMENT_BYTES).step_by(PAGE) {
             disk.fail_reads(slot, offset, 512);
             let copy = MemoryDisk::from_image(SEGMENT_BYTES, disk.image());
             copy.fail_reads(slot, offset, 512);
-            check(
-                &open(&copy),
-                &appended,
-                &places,
-                &format!("slot {slot}, page at {offset}"),
-            );
+            let context = format!("slot {slot}, page at {offset}");
+            check(&open(&copy), &appended, &places, &context);
         }
     }
 }
 
 #[test]
 fn every_pair_of_pages_exchanged() {
-    let (disk, appended) = sample();
-    let places = places(&disk, &appended);
+    let (disk, appended, places) = sample();
     let image = disk.image();
     let pages: Vec<(u32, usize)> = image
         .keys()
@@ -289,12 +275,8 @@ fn every_pair_of_pages_exchanged() {
             // A newer header in an older file may invalidate the rest. The log may then refuse to
             // open.
             if let Ok(opened) = try_open(damaged.device(), options()) {
-                check(
-                    &opened,
-                    &appended,
-                    &places,
-                    &format!("{one:?} and {other:?}"),
-                );
+                let context = format!("{one:?} and {other:?}");
+                check(&opened, &appended, &places, &context);
             }
         }
     }
@@ -302,8 +284,7 @@ fn every_pair_of_pages_exchanged() {
 
 #[test]
 fn every_file_missing_or_under_another_name() {
-    let (disk, appended) = sample();
-    let places = places(&disk, &appended);
+    let (disk, appended, places) = sample();
     let image = disk.image();
     for &slot in image.keys() {
         let mut fewer = image.clone();
@@ -400,8 +381,7 @@ fn stray(disk: &MemoryDisk, hit: (u32, u64, u64), before: &[u8], over: Option<(u
 
 #[test]
 fn every_settled_write_astray_over_every_other() {
-    let (disk, appended) = sample();
-    let places = places(&disk, &appended);
+    let (disk, appended, places) = sample();
     let image = disk.image();
     let settled = (0..256).filter_map(|roll| disk.settled_write(roll));
     let settled: BTreeSet<_> = settled.collect();
@@ -526,11 +506,7 @@ fn check_settled(disk: &MemoryDisk, given_up: u64, what: &str, count: &mut Found
             stray(&damaged, hit, &before, over);
             let context = format!("{what}, {hit:?} over {over:?}");
             let opened = open(&damaged);
-            let shown: BTreeMap<u64, &Made> = opened
-                .shown
-                .iter()
-                .map(|(lsn, made)| (lsn.0, made))
-                .collect();
+            let shown = shown_by_lsn(&opened);
             for (lsn, made) in &shown {
                 // Released entries may be returned again, unchanged.
                 let is_known = all.get(lsn).is_none_or(|known| known == *made);
@@ -602,8 +578,7 @@ fn a_write_forgotten_by_a_file_that_was_used_before_is_missed() {
 
 #[test]
 fn a_damaged_payload_is_named_and_never_read() {
-    let (disk, appended) = sample();
-    let places = places(&disk, &appended);
+    let (disk, appended, places) = sample();
     let entries = appended.iter().filter(|(_, made)| made.kind == Kind::Entry);
     for (lsn, made) in entries {
         let damaged = MemoryDisk::from_image(SEGMENT_BYTES, disk.image());
@@ -648,8 +623,7 @@ fn a_damaged_payload_is_named_and_never_read() {
 
 #[test]
 fn corruption_under_a_running_log_is_found_by_the_read() {
-    let (disk, appended) = sample();
-    let places = places(&disk, &appended);
+    let (disk, appended, places) = sample();
     let mut opened = open(&disk);
     let (lsn, made) = appended
         .iter()
@@ -687,7 +661,7 @@ fn corruption_under_a_running_log_is_found_by_the_read() {
 
 #[test]
 fn foreign_and_newer_logs_are_refused() {
-    let (disk, _) = sample();
+    let (disk, ..) = sample();
     let other = Identity {
         node: 8,
         ..identity()

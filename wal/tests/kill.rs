@@ -12,7 +12,7 @@ use wal::device::file::FileDevice;
 use wal::device::uring::UringDevice;
 use wal::{AppendError, Device, DeviceError};
 
-use crate::support::{Made, SEGMENT_BYTES, options, try_open};
+use crate::support::{Made, SEGMENT_BYTES, options, shown_indexes, try_open};
 
 const FOLDER: &str = "QUORATE_WAL_KILL_FOLDER";
 const DEVICE: &str = "QUORATE_WAL_KILL_DEVICE";
@@ -129,12 +129,7 @@ fn kill_again_and_again<D: Device + 'static>(
             try_open(open_patiently(|| open(folder.path())), options()).expect("the log opens");
         assert_eq!(opened.report.damage, [], "{device}, round {round}");
         for group in 0..3 {
-            let indexes: Vec<u64> = opened
-                .shown
-                .iter()
-                .filter(|(_, made)| made.group == group)
-                .map(|(_, made)| made.index)
-                .collect();
+            let indexes = shown_indexes(&opened, group);
             let (Some(&first), Some(&last)) = (indexes.first(), indexes.last()) else {
                 panic!("{device}, round {round}: nothing of group {group}");
             };

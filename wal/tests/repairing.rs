@@ -5,7 +5,7 @@ use wal::device::memory::{Crash, Fault, MemoryDevice, MemoryDisk};
 use wal::{CorruptBlock, Options, OwnedRecord, Record};
 
 use crate::support::{
-    Made, Opened, SEGMENT_BYTES, open, options, payload_place, put, settle, try_open,
+    Made, Opened, SEGMENT_BYTES, open, options, payload_place, put, settle, shown_indexes, try_open,
 };
 
 const BYTES: usize = 2_000;
@@ -70,6 +70,16 @@ fn scrubbed(
         }
     }
     (found, corrupt)
+}
+
+/// Returns a log with a flipped bit in this entry's payload, and the block that the scrubber found.
+fn with_flipped_bit(index: u64) -> (MemoryDisk, Opened<MemoryDevice>, CorruptBlock) {
+    let disk = MemoryDisk::new(SEGMENT_BYTES, 1);
+    let mut opened = filled(&disk);
+    let (slot, at) = place_of(&disk, &made(index));
+    disk.flip(slot, at + 1_000, 4);
+    let (_, mut corrupt) = scrubbed(&mut opened, 10_000_000_000);
+    (disk, opened, corrupt.remove(0).0)
 }
 
 /// Runs a repair to its end, and returns whether the block is intact.
@@ -199,12 +209,7 @@ fn a_block_that_is_larger_than_others_is_repaired_like_them() {
 
 #[test]
 fn nothing_but_the_very_records_is_written() {
-    let disk = MemoryDisk::new(SEGMENT_BYTES, 1);
-    let mut opened = filled(&disk);
-    let (slot, at) = place_of(&disk, &made(40));
-    disk.flip(slot, at + 1_000, 4);
-    let (_, corrupt) = scrubbed(&mut opened, 10_000_000_000);
-    let corrupt = &corrupt[0].0;
+    let (disk, mut opened, corrupt) = with_flipped_bit(40);
     let image = disk.image();
     let mut other_term = owned(&made(40));
     other_term.term += 1;
@@ -232,7 +237,7 @@ fn nothing_but_the_very_records_is_written() {
         vec![elsewhere],
     ];
     for records in wrong {
-        assert!(!repair(&mut opened, corrupt, &records), "{records:?}");
+        assert!(!repair(&mut opened, &corrupt, &records), "{records:?}");
         assert_eq!(disk.image(), image, "the disk is as it was");
     }
     assert_eq!(opened.wal.stats().blocks_repaired, 0);
@@ -255,14 +260,10 @@ fn a_block_without_its_header_is_no_such_case() {
 
 #[test]
 fn what_was_superseded_meanwhile_is_left_alone() {
-    let disk = MemoryDisk::new(SEGMENT_BYTES, 1);
-    let mut opened = filled(&disk);
-    let (slot, at) = place_of(&disk, &made(40));
-    disk.flip(slot, at + 1_000, 4);
-    let (_, corrupt) = scrubbed(&mut opened, 10_000_000_000);
+    let (_disk, mut opened, corrupt) = with_flipped_bit(40);
     put(&mut opened.wal, &Made::entry(1, 40, 2, BYTES));
     settle(&mut opened.wal);
-    assert!(!repair(&mut opened, &corrupt[0].0, &[owned(&made(40))]));
+    assert!(!repair(&mut opened, &corrupt, &[owned(&made(40))]));
     // Once the segment is released and its file recycled, the repair must not write there.
     opened.wal.release(1, 40);
     for index in 41..=200 {
@@ -270,17 +271,13 @@ fn what_was_superseded_meanwhile_is_left_alone() {
         opened.wal.release(1, index - 1);
         settle(&mut opened.wal);
     }
-    assert!(!repair(&mut opened, &corrupt[0].0, &[owned(&made(40))]));
+    assert!(!repair(&mut opened, &corrupt, &[owned(&made(40))]));
 }
 
 #[test]
 fn a_segment_stays_while_a_block_of_it_is_written() {
-    let disk = MemoryDisk::new(SEGMENT_BYTES, 1);
-    let mut opened = filled(&disk);
-    let (slot, at) = place_of(&disk, &made(2));
-    disk.flip(slot, at + 1_000, 4);
-    let (_, corrupt) = scrubbed(&mut opened, 10_000_000_000);
-    assert!(opened.wal.repair(&corrupt[0].0, &[owned(&made(2))]));
+    let (disk, mut opened, corrupt) = with_flipped_bit(2);
+    assert!(opened.wal.repair(&corrupt, &[owned(&made(2))]));
     opened.wal.submit(80_000_000_000);
     opened.wal.poll(80_000_000_000);
     disk.hold(true);
@@ -336,12 +333,7 @@ fn a_crash_in_the_middle_takes_nothing_more() {
         let range = at + 1_500..at + 2_500;
         assert!(corrupt.iter().all(|byte| range.contains(byte)), "{rule:?}");
         let opened = open(&disk);
-        let shown: Vec<u64> = opened
-            .shown
-            .iter()
-            .filter(|(_, made)| made.kind == wal::Kind::Entry)
-            .map(|(_, made)| made.index)
-            .collect();
+        let shown = shown_indexes(&opened, 1);
         let lost = (1..=COUNT).filter(|index| !shown.contains(index));
         let lost: Vec<u64> = lost.collect();
         assert!(
@@ -355,13 +347,9 @@ fn a_crash_in_the_middle_takes_nothing_more() {
 #[test]
 fn a_disk_that_fails_the_write_ends_the_log_and_a_full_one_does_not() {
     for (fault, fails) in [(Fault::Enospc, false), (Fault::Eio, true)] {
-        let disk = MemoryDisk::new(SEGMENT_BYTES, 1);
-        let mut opened = filled(&disk);
-        let (slot, at) = place_of(&disk, &made(40));
-        disk.flip(slot, at + 1_000, 4);
-        let (_, corrupt) = scrubbed(&mut opened, 10_000_000_000);
+        let (disk, mut opened, corrupt) = with_flipped_bit(40);
         disk.fault_write(0, fault);
-        assert!(!repair(&mut opened, &corrupt[0].0, &[owned(&made(40))]));
+        assert!(!repair(&mut opened, &corrupt, &[owned(&made(40))]));
         assert_eq!(opened.wal.failed().is_some(), fails, "{fault:?}");
     }
 }

@@ -1,14 +1,14 @@
 //! Tests that the scrubber finds and identifies corruption in a running log, and keeps to its rate
 //! limit.
 
-use wal::device::memory::MemoryDisk;
+use wal::device::memory::{MemoryDevice, MemoryDisk};
 use wal::{DamageKind, Options};
 
-use crate::support::{Made, Opened, SEGMENT_BYTES, options, put, settle, try_open};
+use crate::support::{Made, Opened, SEGMENT_BYTES, options, payload_place, put, settle, try_open};
 
 const RATE: u64 = 1 << 20;
 
-fn open(disk: &MemoryDisk) -> Opened<wal::device::memory::MemoryDevice> {
+fn open(disk: &MemoryDisk) -> Opened<MemoryDevice> {
     let options = Options {
         scrub_bytes_per_second: RATE,
         ..options()
@@ -16,7 +16,7 @@ fn open(disk: &MemoryDisk) -> Opened<wal::device::memory::MemoryDevice> {
     try_open(disk.device(), options).expect("the log opens")
 }
 
-fn filled(disk: &MemoryDisk) -> Opened<wal::device::memory::MemoryDevice> {
+fn filled(disk: &MemoryDisk) -> Opened<MemoryDevice> {
     let mut opened = open(disk);
     for index in 1..=120 {
         put(&mut opened.wal, &Made::entry(1, index, 1, 2_000));
@@ -26,11 +26,7 @@ fn filled(disk: &MemoryDisk) -> Opened<wal::device::memory::MemoryDevice> {
 }
 
 /// Runs the log for this many simulated seconds, and returns the damage that the scrubber reported.
-fn pass_time(
-    opened: &mut Opened<wal::device::memory::MemoryDevice>,
-    from: u64,
-    seconds: u64,
-) -> Vec<wal::Damage> {
+fn pass_time(opened: &mut Opened<MemoryDevice>, from: u64, seconds: u64) -> Vec<wal::Damage> {
     let mut found = Vec::new();
     for step in 0..seconds * 1_000 {
         let now_ns = (10 + from) * 1_000_000_000 + step * 1_000_000;
@@ -61,14 +57,7 @@ fn corruption_is_named_on_the_next_pass() {
     let disk = MemoryDisk::new(SEGMENT_BYTES, 1);
     let mut opened = filled(&disk);
     let wanted = Made::entry(1, 40, 1, 2_000);
-    let image = disk.image();
-    let place = image.iter().find_map(|(&slot, bytes)| {
-        let found = bytes
-            .windows(2_000)
-            .position(|window| window == wanted.payload)?;
-        Some((slot, found as u64))
-    });
-    let (slot, offset) = place.expect("it is on the disk");
+    let (slot, offset) = payload_place(&disk.image(), &wanted);
     disk.flip(slot, offset + 1_000, 4);
     let found = pass_time(&mut opened, 0, 2);
     assert!(!found.is_empty());

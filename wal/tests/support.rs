@@ -272,3 +272,10 @@ pub(crate) fn put<D: Device>(wal: &mut Wal<D>, made: &Made) -> Lsn {
 pub(crate) fn shown<D: Device>(opened: &Opened<D>) -> Vec<Made> {
     opened.shown.iter().map(|(_, made)| made.clone()).collect()
 }
+
+/// Returns the indexes of the recovered entries of a group, in log order.
+pub(crate) fn shown_indexes<D: Device>(opened: &Opened<D>, group: u64) -> Vec<u64> {
+    let records = opened.shown.iter().map(|(_, made)| made);
+    let entries = records.filter(|made| made.group == group && made.kind == Kind::Entry);
+    entries.map(|made| made.index).collect()
+}

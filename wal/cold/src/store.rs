@@ -6,7 +6,6 @@
 //!   it.
 //! - A listing may lack recent changes, so objects with known names are checked one by one.
 
-mod asked;
 mod backend;
 mod bucket;
 mod deadline;
@@ -14,6 +13,7 @@ mod folder;
 mod keys;
 pub mod memory;
 pub mod remote;
+mod task_summary;
 
 use std::ops::Range;
 

@@ -4,13 +4,12 @@
 use cold::jobs::publish::Change;
 use cold::jobs::upload::Upload;
 use cold::jobs::{Job, JobError, Step};
-use cold::manifest::Manifest;
 use cold::object::ObjectError;
 use cold::store::memory::{Faults, Memory};
-use cold::store::{Ended, ObjectStore, Outcome, StoreError};
-use cold::tier::{Finished, TierBusy};
+use cold::store::{Outcome, StoreError};
+use cold::tier::TierBusy;
 
-use crate::driving::{Driven, GROUP, SeededKeeper, dice, file};
+use crate::driving::{Driven, dice, file, key_provider, perform, segment_of};
 
 const EVERYTHING: Faults = Faults {
     unavailable: 40,
@@ -28,25 +27,19 @@ fn what_is_offloaded_under_faults_comes_back() {
     let (mut offloaded, mut injected, mut given_up) = (0, 0, 0);
     for seed in 0..150 {
         let is_secret = seed % 2 == 0;
-        let store =
-            Memory::with_faults(EVERYTHING, dice(seed)).with_keeper(Box::new(SeededKeeper::new()));
+        let store = Memory::with_faults(EVERYTHING, dice(seed)).with_keeper(key_provider(&[1]));
         let mut driven = Driven::new(store, is_secret, seed + 1);
         let mut done = Vec::new();
         for nth in 0..6 {
-            match driven.offload(nth, 150_000 + nth as usize) {
+            match driven.try_offload(nth, 150_000 + nth as usize) {
                 Ok(segment) => done.push((nth, segment)),
                 // A reported failure is acceptable, because a real caller would try again later.
                 Err(_) => given_up += 1,
             }
         }
         driven.tier.store().set_faults(Faults::default());
-        let id = driven
-            .tier
-            .publish(Change::Read, Manifest::empty(GROUP))
-            .expect("idle");
-        let Ok(Finished::Published(manifest)) = driven.finish(id, &mut || {}) else {
-            panic!("seed {seed}: the manifest is there");
-        };
+        let manifest = driven.publish(Change::Read);
+        let manifest = manifest.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         for (nth, segment) in done {
             offloaded += 1;
             assert!(manifest.names(&segment), "seed {seed}: {nth} is named");
@@ -65,7 +58,7 @@ fn what_is_offloaded_under_faults_comes_back() {
 #[test]
 fn what_is_corrupted_in_the_store_is_found_and_never_handed_over() {
     let mut driven = Driven::new(Memory::new(), false, 1);
-    let segment = driven.offload(1, 100_000).expect("no faults");
+    let segment = driven.offload(1, 100_000);
     driven
         .tier
         .store()
@@ -98,7 +91,7 @@ fn what_is_corrupted_in_the_store_is_found_and_never_handed_over() {
 #[test]
 fn an_upload_in_parts_is_resumed_where_it_stopped() {
     let (segment, content) = file(3, 1_000_000);
-    let mut store = Memory::new().with_keeper(Box::new(SeededKeeper::new()));
+    let mut store = Memory::new().with_keeper(key_provider(&[1]));
     let mut parts_sent = 0;
     let mut resume = None;
     // The process is killed repeatedly, and each successor continues from the saved state.
@@ -113,10 +106,7 @@ fn an_upload_in_parts_is_resumed_where_it_stopped() {
                 Step::Failed(error) => panic!("{error}"),
                 Step::Ask(task) => {
                     parts_sent += u32::from(matches!(task, cold::store::Task::Part { .. }));
-                    store.submit(0, task).expect("room");
-                    let mut ended: Vec<Ended> = Vec::new();
-                    store.poll(&mut ended);
-                    upload.ended(ended.remove(0).result);
+                    upload.ended(perform(&mut store, task));
                     answers += 1;
                     resume = upload.resume().cloned().or(resume);
                     // Kill the process after three responses, which is enough for the key and a
@@ -153,19 +143,15 @@ fn an_answer_lost_after_completing_is_no_second_upload() {
             Step::Failed(error) => panic!("{error}"),
             Step::Ask(task) => {
                 let completes = matches!(task, cold::store::Task::Complete { .. });
-                let mut ended: Vec<Ended> = Vec::new();
-                store.submit(0, task.clone()).expect("room");
-                store.poll(&mut ended);
+                let mut result = perform(&mut store, task.clone());
                 if completes {
                     // Simulate a lost response: the request is repeated when the upload no longer
                     // exists.
                     completions += 1;
-                    store.submit(0, task).expect("room");
-                    ended.clear();
-                    store.poll(&mut ended);
-                    assert_eq!(ended[0].result, Err(StoreError::NotFound));
+                    result = perform(&mut store, task);
+                    assert_eq!(result, Err(StoreError::NotFound));
                 }
-                upload.ended(ended.remove(0).result);
+                upload.ended(result);
             }
         }
     }
@@ -183,7 +169,7 @@ fn files_that_are_not_what_is_said_and_too_many_jobs_are_refused() {
         .upload(segment, std::sync::Arc::new(shorter), None)
         .expect("idle");
     assert!(matches!(
-        driven.finish(id, &mut || {}),
+        driven.finish(id),
         Err(JobError::Object {
             error: ObjectError::Length { .. },
             ..
@@ -197,7 +183,7 @@ fn files_that_are_not_what_is_said_and_too_many_jobs_are_refused() {
         .expect("idle");
     assert!(
         matches!(
-            driven.finish(id, &mut || {}),
+            driven.finish(id),
             Err(JobError::Object {
                 error: ObjectError::Hash,
                 ..
@@ -214,7 +200,7 @@ fn files_that_are_not_what_is_said_and_too_many_jobs_are_refused() {
 #[test]
 fn without_keys_nothing_is_stored_in_the_clear() {
     let mut driven = Driven::new(Memory::new(), true, 1);
-    let failed = driven.offload(1, 1_000);
+    let failed = driven.try_offload(1, 1_000);
     assert!(
         matches!(failed, Err(JobError::Store(StoreError::Key(_)))),
         "{failed:?}"
@@ -224,14 +210,12 @@ fn without_keys_nothing_is_stored_in_the_clear() {
 
 #[test]
 fn an_encrypted_object_shows_nothing_of_its_file() {
-    let store = Memory::new().with_keeper(Box::new(SeededKeeper::new()));
+    let store = Memory::new().with_keeper(key_provider(&[1]));
     let mut driven = Driven::new(store, true, 1);
     let content = std::sync::Arc::new(b"canary ".repeat(1_000));
-    let mut segment = file(1, 1).0;
-    segment.bytes = content.len() as u64;
-    segment.hash = cold::name::ContentHash::of(&content);
+    let segment = segment_of(11, 20, &content);
     let id = driven.tier.upload(segment, content, None).expect("idle");
-    driven.finish(id, &mut || {}).expect("no faults");
+    driven.finish(id).expect("no faults");
     for (name, bytes) in driven.tier.store().objects() {
         let shows = bytes.windows(6).any(|window| window == b"canary");
         assert!(!shows, "{name} shows its file");

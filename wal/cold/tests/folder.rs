@@ -2,30 +2,21 @@
 
 use std::sync::Arc;
 use std::sync::mpsc::channel;
-use std::time::Duration;
 
 use cold::jobs::JobError;
-use cold::jobs::publish::Change;
 use cold::location::Location;
-use cold::manifest::{Manifest, Retention};
-use cold::name::Segment;
 use cold::store::remote::{OpenError, Remote, Wake};
 use cold::store::{ObjectStore, Outcome, StoreError, Task};
-use cold::tier::{Finished, JobId, Tier, stored};
+use cold::tier::{Finished, Tier};
 
-use crate::driving::{GROUP, SeededKeeper, dice, file};
+use crate::driving::{Driven, GROUP, dice, file, key_provider};
 
 /// A tier on a real store, which runs a turn whenever the store reports a result.
-pub(crate) struct Real {
-    pub(crate) tier: Tier<Remote>,
-    woken: std::sync::mpsc::Receiver<()>,
-    now: u64,
-    dice: Box<dyn FnMut() -> u64 + Send>,
-}
+pub(crate) type Real = Driven<Remote>;
 
 impl Real {
     pub(crate) fn open(location: &Location, is_secret: bool) -> Result<Self, OpenError> {
-        let keeper = is_secret.then(|| Box::new(SeededKeeper::new()) as Box<_>);
+        let keeper = is_secret.then(|| key_provider(&[1]));
         Self::over(is_secret, |wake| Remote::open(location, keeper, wake))
     }
 
@@ -48,37 +39,10 @@ impl Real {
         });
         Ok(Self {
             tier: Tier::new(open(wake)?, is_secret, 256 << 20),
-            woken,
+            woken: Some(woken),
             now: 0,
             dice: dice(1),
         })
-    }
-
-    pub(crate) fn finish(&mut self, id: JobId) -> Result<Finished, JobError> {
-        loop {
-            // Advance the clock far enough to skip every retry delay.
-            self.now += 60_000_000_000;
-            self.tier.turn(self.now, 8 << 20, &mut self.dice);
-            if let Some((ended, result)) = self.tier.next_finished() {
-                assert_eq!(ended, id);
-                return result;
-            }
-            // Wait for a result, but only briefly, because a job may just need another turn.
-            let _ = self.woken.recv_timeout(Duration::from_millis(20));
-        }
-    }
-
-    pub(crate) fn offload(&mut self, nth: u64, bytes: usize) -> Segment {
-        let (segment, content) = file(nth, bytes);
-        let id = self.tier.upload(segment, content, None).expect("idle");
-        self.finish(id).expect("it is stored");
-        let change = stored(segment, Retention::Keep);
-        let id = self
-            .tier
-            .publish(change, Manifest::empty(GROUP))
-            .expect("idle");
-        self.finish(id).expect("it is published");
-        segment
     }
 
     /// Performs one task directly on the store, without the tier.
@@ -87,8 +51,7 @@ impl Real {
         store.submit(u64::MAX, task).expect("idle");
         let mut ended = Vec::new();
         while ended.is_empty() {
-            // Poll again after a wake-up or a timeout.
-            let _ = self.woken.recv_timeout(Duration::from_millis(20));
+            self.wait();
             self.tier.store().poll(&mut ended);
         }
         ended.remove(0).result
@@ -120,14 +83,6 @@ impl Real {
             other => panic!("{other:?}"),
         }
     }
-
-    pub(crate) fn fetch(&mut self, segment: Segment) -> Result<Vec<u8>, JobError> {
-        let id = self.tier.download(segment).expect("idle");
-        match self.finish(id)? {
-            Finished::Downloaded(_, file) => Ok(file),
-            other => panic!("{other:?}"),
-        }
-    }
 }
 
 #[test]
@@ -147,16 +102,8 @@ fn a_folder_keeps_segments_over_processes() {
     for (nth, segment) in &segments {
         assert_eq!(real.fetch(*segment).as_ref(), Ok(&*file(*nth, 200_000).1));
     }
-    let id = real.tier.publish(
-        Change::Truncate { upto: 30, now: 0 },
-        Manifest::empty(GROUP),
-    );
-    real.finish(id.expect("idle")).expect("published");
-    let id = real.tier.sweep(GROUP, u64::MAX, 0).expect("idle");
-    match real.finish(id) {
-        Ok(Finished::Swept(swept)) => assert_eq!((swept.named, swept.deleted), (3, 3)),
-        other => panic!("{other:?}"),
-    }
+    let swept = real.delete_upto(30);
+    assert_eq!((swept.named, swept.deleted), (3, 3));
     assert!(real.fetch(segments[0].1).is_err());
     assert!(real.fetch(segments[5].1).is_ok());
 }

@@ -15,9 +15,9 @@ const MOMENTS: &str = "v2/moments/";
 fn bucket() -> (Server, Real, Real) {
     let server = Server::start();
     server.bucket().has_locks = true;
-    let place = server.place("x").parse().expect("an address");
+    let location = server.location("x");
     let reader = Real::over(false, |wake| {
-        Ok(Remote::open_with(&place, None, wake, server.variables())?.finding_all_hidden())
+        Ok(Remote::open_with(&location, None, wake, server.variables())?.finding_all_hidden())
     });
     let node = open(&server, "x");
     (server, node, reader.expect("it opens"))

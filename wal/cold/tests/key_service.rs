@@ -12,24 +12,20 @@ use cold::rewrap::{check, rewrap};
 use cold::store::remote::Remote;
 use cold::store::{ObjectStore, Outcome, Task};
 
+use crate::driving::key_file;
 use crate::folder::Real;
 
 /// A key service with its keys, and the number of calls that it has had.
 #[derive(Clone)]
 struct Service(Arc<Mutex<(FileKeeper, usize)>>);
 
-fn keeper(keys: &[u8]) -> FileKeeper {
-    let lines = Vec::from_iter(keys.iter().map(|key| format!("k{key} {key:064}")));
-    FileKeeper::parse(&lines.join("\n")).expect("keys")
-}
-
 impl Service {
     fn new(keys: &[u8]) -> Self {
-        Self(Arc::new(Mutex::new((keeper(keys), 0))))
+        Self(Arc::new(Mutex::new((key_file(keys), 0))))
     }
 
     fn has(&self, keys: &[u8]) {
-        self.0.lock().expect("no call panics").0 = keeper(keys);
+        self.0.lock().expect("no call panics").0 = key_file(keys);
     }
 
     fn take_calls(&self) -> usize {
@@ -99,9 +95,9 @@ fn until_the_cluster_is_upgraded_older_versions_can_open_every_key() {
     let mut node = open(folder.path(), service.clone());
     let before = [node.offload(0, 100)];
     let (key, wrapped) = new_key(&mut node);
-    assert_eq!(keeper(&[1]).open(&wrapped), Ok(key));
+    assert_eq!(key_file(&[1]).open(&wrapped), Ok(key));
     node.create("identity", "one").expect("it is stored");
-    assert!(keeper(&[1]).open(&new_key(&mut node).1).is_err());
+    assert!(key_file(&[1]).open(&new_key(&mut node).1).is_err());
     assert!(are_readable(open(folder.path(), service), &before));
 }
 
@@ -130,14 +126,17 @@ fn a_rotation_covers_what_a_running_node_stores_later_with_its_old_key() {
         &segments
     ));
     assert_eq!(service.take_calls(), 1);
-    assert!(are_readable(open(folder.path(), keeper(&[2])), &segments));
-    assert!(!are_readable(open(folder.path(), keeper(&[3])), &segments));
+    assert!(are_readable(open(folder.path(), key_file(&[2])), &segments));
+    assert!(!are_readable(
+        open(folder.path(), key_file(&[3])),
+        &segments
+    ));
 }
 
 #[test]
 fn after_a_rotation_objects_with_wrapped_keys_of_their_own_need_one_call() {
     let (folder, service) = (tempfile::tempdir().unwrap(), Service::new(&[1]));
-    let mut older = open(folder.path(), keeper(&[1]));
+    let mut older = open(folder.path(), key_file(&[1]));
     let segments = Vec::from_iter((0..5).map(|nth| older.offload(nth, 100)));
     let mut rotator = upgraded(folder.path(), &service);
     rewrap(&mut |task| rotator.ask(task), 0).expect("it answers");

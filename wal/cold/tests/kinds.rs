@@ -5,32 +5,19 @@
     reason = "a failed unwrap in a helper fails its test"
 )]
 
-use cold::key::{FileKeeper, KeyKeeper};
 use cold::kinds::{Content, Deleter, Enforced, Kind, TABLE};
 use cold::limits::LIST_MAX;
 use cold::object::Encoder;
 use cold::rewrap::{check, rewrap};
 use cold::store::memory::Memory;
-use cold::store::{ObjectStore, Outcome, StoreError, Task};
+use cold::store::{Outcome, Task};
 
-use crate::driving::file;
-
-fn keeper(keys: &[u8]) -> Box<dyn KeyKeeper> {
-    let lines = Vec::from_iter(keys.iter().map(|key| format!("k{key} {key:064}")));
-    Box::new(FileKeeper::parse(&lines.join("\n")).unwrap())
-}
-
-fn perform(store: &mut impl ObjectStore, task: Task) -> Result<Outcome, StoreError> {
-    let mut ended = Vec::new();
-    store.submit(0, task).unwrap();
-    store.poll(&mut ended);
-    ended.remove(0).result
-}
+use crate::driving::{file, key_provider, perform};
 
 /// Returns the task that creates an object with an envelope, under this key if there is one.
 fn create(name: &str, key: Option<u8>) -> Task {
     let (segment, content) = file(1, 10);
-    let key = key.map(|key| keeper(&[key]).generate().unwrap());
+    let key = key.map(|key| key_provider(&[key]).generate().unwrap());
     let mut encoder = Encoder::new(&segment, key.as_ref().map(|key| (&key.0, &key.1)));
     assert!(encoder.step(&content, 1 << 20));
     let (name, pieces) = (name.to_owned(), encoder.finish());
@@ -85,7 +72,7 @@ fn a_node_changes_its_store_only_as_the_table_allows() {
 
 #[test]
 fn rotation_covers_every_kind_with_a_key_and_fails_on_an_unknown_one() {
-    let mut store = Memory::new().with_keeper(keeper(&[1, 2]));
+    let mut store = Memory::new().with_keeper(key_provider(&[1, 2]));
     let secret = TABLE.iter().filter(|row| row.content == Content::Ledger);
     let count = secret.clone().count();
     for row in secret {
@@ -107,7 +94,7 @@ fn rotation_covers_every_kind_with_a_key_and_fails_on_an_unknown_one() {
 
 #[test]
 fn only_the_highest_copy_of_old_history_needs_a_key() {
-    let mut store = Memory::new().with_keeper(keeper(&[2]));
+    let mut store = Memory::new().with_keeper(key_provider(&[2]));
     let name = |rest: &str| Kind::Volume.prefix(3) + rest;
     for (rest, key) in [("1-0", 1), ("1-1", 2), ("10-0", 1), ("2-0", 2), ("2-1", 1)] {
         perform(&mut store, create(&name(rest), Some(key))).unwrap();
@@ -122,7 +109,7 @@ fn only_the_highest_copy_of_old_history_needs_a_key() {
 
 #[test]
 fn a_rewrapped_key_is_locked_as_long_as_the_owner() {
-    let mut store = Memory::new().with_keeper(keeper(&[1, 2]));
+    let mut store = Memory::new().with_keeper(key_provider(&[1, 2]));
     store.has_locks = true;
     for (kind, until) in [(Kind::Owner, 900), (Kind::Chapter, 500)] {
         let name = example(kind);

@@ -2,66 +2,27 @@
 //!
 //! Every segment in a receipt must be in the store, and no entry may be stored twice.
 
-use std::cell::RefCell;
-use std::rc::Rc;
-use std::sync::Arc;
-
-use cold::jobs::publish::Change;
-use cold::manifest::{Manifest, Retention};
+use cold::manifest::Retention;
 use cold::name::Segment;
-use cold::offload::{Offloads, Policy, Receipt, SegmentUpload};
+use cold::offload::{Offloads, Policy, Receipt};
+use cold::store::Task;
 use cold::store::memory::{Faults, Memory};
-use cold::store::{Busy, Ended, ObjectStore, Task};
-use cold::tier::{Finished, Tier};
+use cold::tier::Tier;
 
-use crate::driving::{Driven, GROUP, dice};
-
-/// A store that outlives the tiers that use it.
-#[derive(Clone)]
-struct Lasting(Rc<RefCell<Memory>>);
-
-impl ObjectStore for Lasting {
-    fn submit(&mut self, token: u64, task: Task) -> Result<(), Busy> {
-        self.0.borrow_mut().submit(token, task)
-    }
-
-    fn poll(&mut self, ended: &mut Vec<Ended>) {
-        self.0.borrow_mut().poll(ended);
-    }
-}
-
-/// Returns the file for a range of entries. As in production, every replica gets the same bytes.
-fn file(first: u64, last: u64) -> Arc<Vec<u8>> {
-    let entry = |index: u64| index.to_le_bytes().repeat(20);
-    Arc::new((first..=last).flat_map(entry).collect())
-}
-
-fn manifest(store: &Lasting) -> Manifest {
-    store.0.borrow_mut().set_faults(Faults::default());
-    let mut driven = Driven::new(store.clone(), false, 1);
-    let read = driven.tier.publish(Change::Read, Manifest::empty(GROUP));
-    match driven.finish(read.expect("idle"), &mut || {}) {
-        Ok(Finished::Published(manifest)) => manifest,
-        other => panic!("the manifest reads: {other:?}"),
-    }
-}
+use crate::driving::{Driven, dice, perform};
+use crate::schedulers::{file, upload};
+use crate::sharing::{Shared, newest};
 
 /// Offers the entries `first..=last` and runs at most `turns` turns. Returns the receipt if the
 /// upload succeeded by then.
 fn offer(
-    offloads: &mut Offloads<Lasting>,
-    (first, last): (u64, u64),
+    offloads: &mut Offloads<Shared>,
+    first: u64,
+    last: u64,
     turns: u64,
     random: &mut dyn FnMut() -> u64,
 ) -> Option<Receipt> {
-    let upload = SegmentUpload {
-        token: first,
-        group: GROUP,
-        first,
-        last,
-        file: file(first, last),
-    };
-    assert!(offloads.offer(upload).is_ok(), "there is room");
+    assert!(offloads.offer(upload(first, last)).is_ok(), "there is room");
     for turn in 1..=turns {
         offloads.turn(turn * 40_000_000, 1_000, 1 << 20, random);
         if let Some((token, result)) = offloads.next_ended() {
@@ -84,10 +45,7 @@ fn whoever_is_killed_when_ever_what_is_told_is_there_and_the_rest_is_offered_aga
             slow: 3,
             ..Faults::default()
         };
-        let store = Lasting(Rc::new(RefCell::new(Memory::with_faults(
-            faults,
-            dice(seed),
-        ))));
+        let store = Shared::new(Memory::with_faults(faults, dice(seed)));
         let mut random = dice(seed + 500);
         let begin = || Offloads::new(Tier::new(store.clone(), false, 1 << 30), Policy::Keep);
         // Each leader seals its own ranges. `stored` stands for the receipts in the group's log,
@@ -99,7 +57,7 @@ fn whoever_is_killed_when_ever_what_is_told_is_there_and_the_rest_is_offered_aga
             let turns = 1 + random() % 60;
             while stored < 60 {
                 let (first, last) = (stored + 1, stored + cut);
-                let Some(receipt) = offer(&mut leader, (first, last), turns, &mut random) else {
+                let Some(receipt) = offer(&mut leader, first, last, turns, &mut random) else {
                     break;
                 };
                 assert!(receipt.since == 1, "seed {seed}: {receipt:?}");
@@ -116,9 +74,9 @@ fn whoever_is_killed_when_ever_what_is_told_is_there_and_the_rest_is_offered_aga
                 told_in_all += 1;
                 stored = to;
             }
-            store.0.borrow_mut().abandon();
+            store.store.borrow_mut().abandon();
         }
-        let manifest = manifest(&store);
+        let manifest = newest(&store.store);
         let mut next = 1;
         for one in manifest.segments() {
             let segment = one.segment;
@@ -138,36 +96,30 @@ fn whoever_is_killed_when_ever_what_is_told_is_there_and_the_rest_is_offered_aga
 
 #[test]
 fn what_another_stored_in_part_is_told_and_read_back() {
-    let store = Lasting(Rc::new(RefCell::new(Memory::new())));
+    let store = Shared::new(Memory::new());
     let mut offloads = Offloads::new(Tier::new(store.clone(), false, 1 << 30), Policy::Lock(60));
     let mut random = dice(1);
-    offer(&mut offloads, (5, 9), 99, &mut random).expect("no faults");
-    let receipt = offer(&mut offloads, (7, 12), 99, &mut random).expect("no faults");
+    offer(&mut offloads, 5, 9, 99, &mut random).expect("no faults");
+    let receipt = offer(&mut offloads, 7, 12, 99, &mut random).expect("no faults");
     assert_eq!((receipt.segment.first, receipt.segment.last), (5, 9));
     let object = receipt.segment.object();
     store
-        .0
+        .store
         .borrow_mut()
         .damage(&object, |bytes| bytes[100] ^= 1);
-    let damaged = offer(&mut offloads, (7, 12), 999, &mut random);
+    let damaged = offer(&mut offloads, 7, 12, 999, &mut random);
     assert_eq!(damaged, None, "what does not read back is not told");
-    let stored = manifest(&store).segments()[0];
+    let stored = newest(&store.store).segments()[0];
     assert_eq!(stored.retention, Retention::Locked(1_060));
 }
 
 /// Returns the end of the store's lock for each segment in the manifest.
-fn locks(store: &Lasting) -> Vec<u64> {
-    let segments = manifest(store);
+fn locks(store: &Shared) -> Vec<u64> {
+    let segments = newest(&store.store);
     let mut driven = Driven::new(store.clone(), false, 1);
-    let mut asked = |segment| {
-        let id = driven.tier.lock_of(segment).expect("idle");
-        match driven.finish(id, &mut || {}) {
-            Ok(Finished::LockedUntil(_, until)) => until,
-            other => panic!("the lock is told: {other:?}"),
-        }
-    };
+    let mut lock_of = |segment| driven.lock_of(segment).expect("no faults");
     let segments = segments.segments().iter();
-    segments.map(|one| asked(one.segment)).collect()
+    segments.map(|one| lock_of(one.segment)).collect()
 }
 
 #[test]
@@ -182,13 +134,13 @@ fn a_locked_stay_is_the_stores_too_where_it_has_locks() {
             };
             let mut memory = Memory::with_faults(faults, dice(seed));
             memory.has_locks = has_locks;
-            let store = Lasting(Rc::new(RefCell::new(memory)));
+            let store = Shared::new(memory);
             let mut random = dice(seed + 100);
             let mut offloads =
                 Offloads::new(Tier::new(store.clone(), false, 1 << 30), Policy::Lock(60));
-            let told = offer(&mut offloads, (1, 9), 2_000, &mut random);
-            store.0.borrow_mut().abandon();
-            let named = manifest(&store);
+            let told = offer(&mut offloads, 1, 9, 2_000, &mut random);
+            store.store.borrow_mut().abandon();
+            let named = newest(&store.store);
             let stays: Vec<Retention> = named.segments().iter().map(|one| one.retention).collect();
             assert!(told.is_none() || stays.len() == 1, "seed {seed}");
             for (stay, lock) in stays.iter().zip(locks(&store)) {
@@ -197,22 +149,13 @@ fn a_locked_stay_is_the_stores_too_where_it_has_locks() {
             }
             if let Some(receipt) = told.filter(|_| has_locks) {
                 let name = receipt.segment.object();
-                let mut objects = store.0.borrow_mut();
-                let mut ended = Vec::new();
+                let mut objects = store.store.borrow_mut();
                 for (now, is_there) in [(1_059, true), (1_060, false)] {
                     objects.now = now;
-                    let name = name.clone();
-                    objects
-                        .submit(1, Task::Delete { name })
-                        .expect("it is idle");
-                    objects.poll(&mut ended);
-                    assert_eq!(
-                        objects
-                            .objects()
-                            .any(|(other, _)| other == receipt.segment.object()),
-                        is_there,
-                        "seed {seed}, second {now}"
-                    );
+                    let delete = Task::Delete { name: name.clone() };
+                    // The store refuses the first deletion.
+                    let _ = perform(&mut *objects, delete);
+                    assert_eq!(objects.has(&name), is_there, "seed {seed}, second {now}");
                 }
             }
         }

@@ -9,7 +9,7 @@ use cold::jobs::JobError;
 use cold::jobs::publish::Change;
 use cold::lookup::{Answer, Question};
 use cold::manifest::{Manifest, PageSizes, Retention, Stored};
-use cold::name::{self, ContentHash, Segment};
+use cold::name::{self, Segment};
 use cold::offload::{Offloads, Policy, Receipt, SegmentUpload};
 use cold::scheduler::Scheduler;
 use cold::store::memory::{Faults, Memory};
@@ -17,7 +17,7 @@ use cold::store::{Busy, Ended, ObjectStore, Outcome, Task};
 use cold::tier::{Finished, JobId, Tier, TierBusy};
 use proptest::prelude::*;
 
-use crate::driving::{GROUP, dice};
+use crate::driving::{GROUP, dice, segment_of};
 use crate::schedulers::{World, upload};
 
 const SMALL: PageSizes = PageSizes::new(4, 3);
@@ -76,15 +76,7 @@ fn file(first: u64, last: u64) -> Vec<u8> {
 }
 
 pub(crate) fn line(first: u64, last: u64) -> Stored {
-    let file = file(first, last);
-    let segment = Segment {
-        group: GROUP,
-        first,
-        last,
-        bytes: file.len() as u64,
-        hash: ContentHash::of(&file),
-        copy: 0,
-    };
+    let segment = segment_of(first, last, &file(first, last));
     let retention = Retention::Keep;
     Stored { segment, retention }
 }

@@ -20,7 +20,7 @@ fn stored(count: u64, seed: u64) -> (Driven<Memory>, Manifest) {
     );
     let mut manifest = Manifest::empty(crate::driving::GROUP);
     for nth in 0..count {
-        let segment = driven.offload(nth, BYTES).expect("no faults");
+        let segment = driven.offload(nth, BYTES);
         let retention = cold::manifest::Retention::Keep;
         manifest
             .put(cold::manifest::Stored { segment, retention })

@@ -14,10 +14,9 @@ use cold::name::{self, ContentHash};
 use cold::offload::{Offloads, Policy};
 use cold::rewrap;
 use cold::scheduler::Scheduler;
-use cold::store::ObjectStore;
 use cold::tier::Tier;
 
-use crate::driving::GROUP;
+use crate::driving::{GROUP, perform};
 use crate::pages::{Counted, ask, line, node, offload, put, read, run, tend};
 
 fn signed(text: String) -> Vec<u8> {
@@ -122,12 +121,7 @@ fn a_check_of_keys_does_not_list_all_edits() {
     let mut leader = node(released(3_000, ""), Policy::Keep, PageSizes::USUAL);
     offload(&mut leader, 3_001, 0);
     let store = &mut leader.offloads().tier().store().memory;
-    let objects = rewrap::check(&mut |task| {
-        let mut ended = Vec::new();
-        store.submit(0, task).expect("it is idle");
-        store.poll(&mut ended);
-        ended.remove(0).result
-    });
+    let objects = rewrap::check(&mut |task| perform(store, task));
     assert_eq!(objects.map(|objects| objects.clear), Ok(1));
     assert_eq!(store.tasks_done("list"), 2);
 }

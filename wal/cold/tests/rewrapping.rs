@@ -6,7 +6,6 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use cold::key::command::{CommandError, KeyCommand};
-use cold::key::{FileKeeper, KeyKeeper};
 use cold::location::Location;
 use cold::object::Encoder;
 use cold::rewrap::{check, rewrap};
@@ -15,12 +14,7 @@ use cold::store::remote::Remote;
 use cold::store::{ObjectStore, Outcome, StoreError, Task};
 use proptest::prelude::{any, prop, proptest};
 
-use crate::driving::file;
-
-fn keeper(keys: &[u8]) -> Box<dyn KeyKeeper> {
-    let lines: Vec<String> = keys.iter().map(|key| format!("k{key} {key:064}")).collect();
-    Box::new(FileKeeper::parse(&lines.join("\n")).expect("keys"))
-}
+use crate::driving::{file, key_provider, perform};
 
 /// Opens a store whose provider has these keys, and returns a function that performs tasks on it.
 fn store(
@@ -29,7 +23,7 @@ fn store(
 ) -> impl FnMut(Task) -> Result<Outcome, StoreError> + use<> {
     let (wake, woken) = channel();
     let wake = Arc::new(move || wake.send(()).unwrap_or(()));
-    let mut store = Remote::open(location, Some(keeper(keys)), wake).expect("a folder");
+    let mut store = Remote::open(location, Some(key_provider(keys)), wake).expect("a folder");
     move |task| {
         let mut ended = Vec::new();
         store.submit(0, task).expect("it is idle");
@@ -42,7 +36,7 @@ fn store(
 /// Returns the task that stores an object under key 1, and the object's data key.
 fn object(nth: u64) -> (Task, Outcome) {
     let ((segment, content), (key, wrapped)) =
-        (file(nth, 10), keeper(&[1]).generate().expect("a key"));
+        (file(nth, 10), key_provider(&[1]).generate().expect("a key"));
     let mut encoder = Encoder::new(&segment, Some((&key, &wrapped)));
     assert!(encoder.step(&content, 1 << 20));
     (
@@ -93,16 +87,8 @@ fn rewrapping_that_ends_at_any_step_loses_nothing_and_is_repeated() {
 
 #[test]
 fn the_key_of_a_locked_object_is_locked_as_long() {
-    let mut store = Memory::new().with_keeper(keeper(&[1, 2]));
-    let mut perform = |task| {
-        let mut ended = Vec::new();
-        store.submit(0, task).expect("it is idle");
-        while ended.is_empty() {
-            store.poll(&mut ended);
-        }
-        ended.remove(0).result
-    };
-    perform(object(0).0).expect("room");
+    let mut store = Memory::new().with_keeper(key_provider(&[1, 2]));
+    perform(&mut store, object(0).0).expect("room");
     let mut locks = Vec::new();
     let mut locking = |task| match task {
         Task::LockOf { .. } => Ok(Outcome::LockedUntil(900)),
@@ -110,7 +96,7 @@ fn the_key_of_a_locked_object_is_locked_as_long() {
             locks.push((name.starts_with("keys/"), until));
             Ok(Outcome::Done)
         }
-        task => perform(task),
+        task => perform(&mut store, task),
     };
     for second in [100, 1_000] {
         rewrap(&mut locking, second).expect("it answers");

@@ -10,15 +10,13 @@
 //! - `QUORATE_AZURE` names containers of Azure Blob Storage.
 
 use cold::jobs::JobError;
+use cold::jobs::publish::Change;
 use cold::location::Location;
+use cold::manifest::Retention;
 use cold::store::{Outcome, StoreError, Task};
 use cold::tier::{Finished, stored};
-use cold::{
-    jobs::publish::Change,
-    manifest::{Manifest, Retention},
-};
 
-use crate::driving::{GROUP, file};
+use crate::driving::file;
 use crate::folder::{Real, nothing_is_behind_the_end};
 
 fn addresses(variable: &str) -> Vec<Location> {
@@ -36,7 +34,7 @@ fn locations() -> Vec<Location> {
 }
 
 /// Returns the location with a prefix for this test and process, so that runs do not interfere.
-fn place(location: &Location, test: &str) -> Location {
+fn with_own_prefix(location: &Location, test: &str) -> Location {
     let mut location = location.clone();
     if let Location::Bucket(bucket) = &mut location {
         bucket.prefix = format!("{}/{test}-{}", bucket.prefix, std::process::id());
@@ -49,8 +47,8 @@ fn segments_go_to_a_bucket_and_come_back() {
     for location in locations() {
         println!("at {location}");
         for is_secret in [false, true] {
-            let place = place(&location, if is_secret { "secret" } else { "plain" });
-            let mut real = Real::open(&place, is_secret).expect("it opens");
+            let location = with_own_prefix(&location, if is_secret { "secret" } else { "plain" });
+            let mut real = Real::open(&location, is_secret).expect("it opens");
             let segments: Vec<_> = (0..12).map(|nth| real.offload(nth, 300_000)).collect();
             for (nth, segment) in (0..).zip(&segments) {
                 assert_eq!(real.fetch(*segment).as_ref(), Ok(&*file(nth, 300_000).1));
@@ -60,17 +58,8 @@ fn segments_go_to_a_bucket_and_come_back() {
                 real.fetch(missing),
                 Err(JobError::Store(StoreError::NotFound))
             );
-            let change = Change::Truncate { upto: 100, now: 0 };
-            let id = real
-                .tier
-                .publish(change, Manifest::empty(GROUP))
-                .expect("idle");
-            real.finish(id).expect("published");
-            let id = real.tier.sweep(GROUP, u64::MAX, 0).expect("idle");
-            match real.finish(id) {
-                Ok(Finished::Swept(swept)) => assert_eq!((swept.named, swept.deleted), (2, 10)),
-                other => panic!("{other:?}"),
-            }
+            let swept = real.delete_upto(100);
+            assert_eq!((swept.named, swept.deleted), (2, 10));
         }
     }
 }
@@ -79,7 +68,7 @@ fn segments_go_to_a_bucket_and_come_back() {
 fn nothing_is_behind_the_end_of_an_object() {
     for location in locations() {
         println!("at {location}");
-        let mut real = Real::open(&place(&location, "end"), false).expect("it opens");
+        let mut real = Real::open(&with_own_prefix(&location, "end"), false).expect("it opens");
         nothing_is_behind_the_end(&mut real);
     }
 }
@@ -89,7 +78,7 @@ fn nothing_is_behind_the_end_of_an_object() {
 fn an_upload_that_is_given_up_is_gone() {
     for location in addresses("QUORATE_S3") {
         println!("at {location}");
-        let mut real = Real::open(&place(&location, "abort"), false).expect("it opens");
+        let mut real = Real::open(&with_own_prefix(&location, "abort"), false).expect("it opens");
         let (segment, content) = file(5, 6 << 20);
         let name = segment.object();
         let begun = real.ask(Task::Begin { name: name.clone() });
@@ -118,7 +107,7 @@ fn an_upload_that_is_given_up_is_gone() {
 fn a_large_segment_is_stored() {
     for location in locations() {
         println!("at {location}");
-        let mut real = Real::open(&place(&location, "parts"), true).expect("it opens");
+        let mut real = Real::open(&with_own_prefix(&location, "parts"), true).expect("it opens");
         let segment = real.offload(1, 70 << 20);
         assert_eq!(real.fetch(segment).map(|file| file.len()), Ok(70 << 20));
     }
@@ -128,39 +117,27 @@ fn a_large_segment_is_stored() {
 fn of_two_writers_of_one_manifest_number_one_wins() {
     for location in locations() {
         println!("at {location}");
-        let place = place(&location, "race");
+        let location = with_own_prefix(&location, "race");
         let mut writers: Vec<Real> = (0..2)
-            .map(|_| Real::open(&place, false).expect("it opens"))
+            .map(|_| Real::open(&location, false).expect("it opens"))
             .collect();
         let mut wanted = Vec::new();
         for round in 0..6 {
             for (which, real) in writers.iter_mut().enumerate() {
-                let (segment, content) = file(round * 2 + which as u64, 1_000);
-                let id = real.tier.upload(segment, content, None).expect("idle");
-                real.finish(id).expect("stored");
-                wanted.push(segment);
+                let nth = round * 2 + which as u64;
+                wanted.push(real.upload(nth, 1_000).expect("stored"));
             }
             let newest: Vec<_> = wanted[wanted.len() - 2..].to_vec();
             std::thread::scope(|scope| {
                 for (real, segment) in writers.iter_mut().zip(&newest) {
                     scope.spawn(move || {
                         let change = stored(*segment, Retention::Keep);
-                        let id = real
-                            .tier
-                            .publish(change, Manifest::empty(GROUP))
-                            .expect("idle");
-                        real.finish(id).expect("published");
+                        real.publish(change).expect("published");
                     });
                 }
             });
         }
-        let id = writers[0]
-            .tier
-            .publish(Change::Read, Manifest::empty(GROUP))
-            .expect("idle");
-        let Ok(Finished::Published(manifest)) = writers[0].finish(id) else {
-            panic!("the manifest reads");
-        };
+        let manifest = writers[0].publish(Change::Read).expect("it reads");
         for segment in &wanted {
             assert!(
                 manifest.names(segment),
@@ -187,37 +164,28 @@ fn upload_locked(real: &mut Real, nth: u64, until: u64) -> cold::name::Segment {
     }
 }
 
-fn lock_of(real: &mut Real, segment: cold::name::Segment) -> u64 {
-    let id = real.tier.lock_of(segment).expect("idle");
-    match real.finish(id) {
-        Ok(Finished::LockedUntil(_, until)) => until,
-        other => panic!("the lock is told: {other:?}"),
-    }
-}
-
 #[test]
 fn a_bucket_with_locks_keeps_what_is_locked() {
     for location in addresses("QUORATE_S3_LOCKED") {
         println!("at {location}");
-        let mut real = Real::open(&place(&location, "lock"), false).expect("it opens");
+        let mut real = Real::open(&with_own_prefix(&location, "lock"), false).expect("it opens");
         // The lock is short, so that the bucket can be emptied soon after the tests.
         let until = second() + 600;
         let segment = upload_locked(&mut real, 1, until);
-        assert_eq!(lock_of(&mut real, segment), until);
+        assert_eq!(real.lock_of(segment), Ok(until));
         // When the same file is uploaded again, a later end extends the lock. An earlier end
         // succeeds and changes nothing.
         assert_eq!(upload_locked(&mut real, 1, until + 60), segment);
-        assert_eq!(lock_of(&mut real, segment), until + 60);
+        assert_eq!(real.lock_of(segment), Ok(until + 60));
         assert_eq!(upload_locked(&mut real, 1, until), segment);
-        assert_eq!(lock_of(&mut real, segment), until + 60);
+        assert_eq!(real.lock_of(segment), Ok(until + 60));
         let free = real.offload(2, 10_000);
-        assert_eq!(lock_of(&mut real, free), 0);
+        assert_eq!(real.lock_of(free), Ok(0));
         assert_eq!(real.fetch(segment).as_ref(), Ok(&*file(1, 10_000).1));
         let never = file(3, 10_000).0;
-        let id = real.tier.lock_of(never).expect("idle");
         assert_eq!(
-            real.finish(id).err(),
-            Some(JobError::Store(StoreError::NotFound))
+            real.lock_of(never),
+            Err(JobError::Store(StoreError::NotFound))
         );
     }
 }
@@ -226,9 +194,9 @@ fn a_bucket_with_locks_keeps_what_is_locked() {
 fn a_bucket_without_locks_says_so_and_takes_the_file() {
     for location in locations() {
         println!("at {location}");
-        let mut real = Real::open(&place(&location, "no-lock"), false).expect("it opens");
+        let mut real = Real::open(&with_own_prefix(&location, "no-lock"), false).expect("it opens");
         let segment = upload_locked(&mut real, 1, second() + 600);
-        assert_eq!(lock_of(&mut real, segment), 0);
+        assert_eq!(real.lock_of(segment), Ok(0));
         assert_eq!(real.fetch(segment).as_ref(), Ok(&*file(1, 10_000).1));
     }
 }
@@ -237,11 +205,10 @@ fn a_bucket_without_locks_says_so_and_takes_the_file() {
 fn a_bucket_that_replaces_what_it_should_create_once_is_refused() {
     for location in addresses("QUORATE_S3_REPLACING") {
         println!("at {location}");
-        let mut real = Real::open(&place(&location, "replaces"), false).expect("it opens");
+        let mut real =
+            Real::open(&with_own_prefix(&location, "replaces"), false).expect("it opens");
         for nth in [1, 2] {
-            let (segment, content) = file(nth, 10_000);
-            let id = real.tier.upload(segment, content, None).expect("idle");
-            match real.finish(id) {
+            match real.upload(nth, 10_000) {
                 Err(JobError::Store(StoreError::Denied(why))) => {
                     assert!(why.contains("create only once"), "{why}");
                 }
@@ -255,7 +222,7 @@ fn a_bucket_that_replaces_what_it_should_create_once_is_refused() {
 fn objects_are_created_once_listed_in_order_and_deleted() {
     for location in locations() {
         println!("at {location}");
-        let mut real = Real::open(&place(&location, "order"), false).expect("it opens");
+        let mut real = Real::open(&with_own_prefix(&location, "order"), false).expect("it opens");
         crate::clouds::keeps_the_contract(&mut real);
     }
 }
@@ -279,10 +246,10 @@ fn a_container_that_does_not_exist_is_no_missing_object() {
 fn a_locked_object_that_was_deleted_is_still_found() {
     for location in addresses("QUORATE_S3_LOCKED") {
         println!("at {location}");
-        let place = place(&location, "hidden");
-        let node = Real::open(&place, false).expect("it opens");
+        let location = with_own_prefix(&location, "hidden");
+        let node = Real::open(&location, false).expect("it opens");
         let reader = Real::over(false, |wake| {
-            Ok(cold::store::remote::Remote::open(&place, None, wake)?.finding_all_hidden())
+            Ok(cold::store::remote::Remote::open(&location, None, wake)?.finding_all_hidden())
         });
         crate::hidden::outlives_its_deletion(node, reader.expect("it opens"), second() + 600);
     }

@@ -8,12 +8,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use cold::chores::Plan;
+use cold::jobs::upload::Resume;
 use cold::lookup::{Answer, Question};
 use cold::manifest::Manifest;
 use cold::name::Segment;
 use cold::offload::{Offloads, Policy, SegmentUpload};
 use cold::scheduler::{Scheduler, SchedulerCounts};
-use cold::store::Ended;
 use cold::store::memory::{Faults, Memory};
 use cold::tier::Tier;
 
@@ -30,9 +30,11 @@ pub(crate) fn file(first: u64, last: u64) -> Arc<Vec<u8>> {
     Arc::new((first..=last).flat_map(entry).collect())
 }
 
+type Resumes = BTreeMap<Segment, Resume>;
+
 pub(crate) struct World {
     pub(crate) store: Rc<RefCell<Memory>>,
-    heard: Rc<RefCell<BTreeMap<u64, Vec<Ended>>>>,
+    handle: Shared,
     lives: u64,
     pub(crate) second: u64,
     policy: Policy,
@@ -42,9 +44,10 @@ impl World {
     pub(crate) fn new(faults: Faults, seed: u64, policy: Policy) -> Self {
         let mut store = Memory::with_faults(faults, dice(seed));
         store.now = 1_000_000;
+        let handle = Shared::new(store);
         Self {
-            store: Rc::new(RefCell::new(store)),
-            heard: Rc::default(),
+            store: Rc::clone(&handle.store),
+            handle,
             lives: 0,
             second: 1_000_000,
             policy,
@@ -53,11 +56,7 @@ impl World {
 
     pub(crate) fn shared(&mut self) -> Shared {
         self.lives += 1;
-        Shared {
-            who: self.lives,
-            store: Rc::clone(&self.store),
-            heard: Rc::clone(&self.heard),
-        }
+        self.handle.for_writer(self.lives)
     }
 
     pub(crate) fn scheduler(&mut self) -> Scheduler<Shared> {
@@ -69,6 +68,13 @@ impl World {
             merge: Box::new(|files| Some(files.iter().flat_map(|file| file.to_vec()).collect())),
         };
         Scheduler::new(Offloads::new(tier, self.policy), 1 << 20, plan)
+    }
+
+    /// Returns a scheduler that continues the multipart uploads of an earlier process.
+    pub(crate) fn resumed(&mut self, resumes: Resumes, plan: Plan) -> Scheduler<Shared> {
+        let tier = Tier::new(self.shared(), false, 1 << 30);
+        let offloads = Offloads::new(tier, self.policy).with_resumes(resumes);
+        Scheduler::new(offloads, 1 << 20, plan)
     }
 
     pub(crate) fn pass(&mut self, seconds: u64) {
@@ -126,6 +132,11 @@ pub(crate) fn upload(first: u64, last: u64) -> SegmentUpload {
         last,
         file: file(first, last),
     }
+}
+
+/// Returns the number of parts that the multipart uploads have stored.
+fn parts(resumes: &Resumes) -> usize {
+    resumes.values().map(|one| one.parts.len()).sum()
 }
 
 fn add(sum: &mut SchedulerCounts, scheduler: &mut Scheduler<Shared>) {
@@ -355,10 +366,7 @@ fn an_upload_that_nobody_goes_on_with_is_given_up() {
             if let Some(changed) = scheduler.offloads().changed_resumes() {
                 known.clone_from(changed);
             }
-            if known
-                .values()
-                .any(|one: &cold::jobs::upload::Resume| one.parts.len() > 1)
-            {
+            if known.values().any(|one: &Resume| one.parts.len() > 1) {
                 return known;
             }
         }
@@ -369,13 +377,11 @@ fn an_upload_that_nobody_goes_on_with_is_given_up() {
     assert_eq!((known.len(), world.store.borrow().uploads_open()), (2, 2));
 
     let mut random = dice(19);
-    let tier = Tier::new(world.shared(), false, 1 << 30);
-    let offloads = Offloads::new(tier, Policy::Keep).with_resumes(known);
     let plan = Plan {
         grace: GRACE,
         ..Plan::usual()
     };
-    let mut scheduler = Scheduler::new(offloads, 1 << 20, plan);
+    let mut scheduler = world.resumed(known, plan);
     // The second file is offered again, so its upload continues.
     world.turn(&mut scheduler, &mut random);
     world.pass(GRACE - 10);
@@ -432,16 +438,14 @@ fn a_join_in_parts_goes_on_after_a_restart() {
         last: nth * 10 + 10,
         file: Arc::new(vec![nth as u8; 5 << 20]),
     };
-    let new = |world: &mut World, resumes: &BTreeMap<Segment, cold::jobs::upload::Resume>| {
-        let tier = Tier::new(world.shared(), false, 1 << 30);
-        let offloads = Offloads::new(tier, Policy::Keep).with_resumes(resumes.clone());
+    let new = |world: &mut World, resumes: &Resumes| {
         let plan = Plan {
             grace: GRACE,
             every: 1,
             merge_bytes: 64 << 20,
             merge: Box::new(|files| Some(files.iter().flat_map(|file| file.to_vec()).collect())),
         };
-        Scheduler::new(offloads, 1 << 20, plan)
+        world.resumed(resumes.clone(), plan)
     };
     let mut resumes = BTreeMap::new();
     let mut scheduler = new(&mut world, &resumes);
@@ -458,9 +462,6 @@ fn a_join_in_parts_goes_on_after_a_restart() {
         scheduler = new(&mut world, &resumes);
         world.pass(2);
         scheduler.tend(GROUP, world.second);
-        let parts = |resumes: &BTreeMap<Segment, cold::jobs::upload::Resume>| -> usize {
-            resumes.values().map(|one| one.parts.len()).sum()
-        };
         let before = parts(&resumes);
         while !scheduler.is_idle() {
             scheduler.turn(0, world.second, 64 << 20, &mut random);
@@ -496,14 +497,9 @@ fn an_upload_in_parts_goes_on_after_a_restart() {
     let ended = 'lives: loop {
         lives += 1;
         assert!(lives < 100, "it never ends");
-        let tier = Tier::new(world.shared(), false, 1 << 30);
-        let offloads = Offloads::new(tier, Policy::Keep).with_resumes(resumes.clone());
-        let mut scheduler = Scheduler::new(offloads, 1 << 20, Plan::usual());
+        let mut scheduler = world.resumed(resumes.clone(), Plan::usual());
         assert!(scheduler.offer(large()).is_ok());
-        let before: usize = resumes
-            .values()
-            .map(|one: &cold::jobs::upload::Resume| one.parts.len())
-            .sum();
+        let before = parts(&resumes);
         loop {
             scheduler.turn(0, world.second, 64 << 20, &mut random);
             if let Some(changed) = scheduler.offloads().changed_resumes() {
@@ -512,8 +508,7 @@ fn an_upload_in_parts_goes_on_after_a_restart() {
             if let Some((_, ended)) = scheduler.next_ended() {
                 break 'lives ended;
             }
-            let now: usize = resumes.values().map(|one| one.parts.len()).sum();
-            if now > before {
+            if parts(&resumes) > before {
                 break;
             }
         }

@@ -4,7 +4,6 @@
 use cold::jobs::JobError;
 use cold::jobs::publish::Change;
 use cold::location::Location;
-use cold::manifest::Manifest;
 use cold::name::Segment;
 use cold::store::{Outcome, StoreError, Task};
 use cold::tier::Finished;
@@ -14,33 +13,14 @@ use crate::folder::{Real, nothing_is_behind_the_end};
 use crate::server::{Request, SILENCE, Server};
 
 pub(crate) fn open(server: &Server, prefix: &str) -> Real {
-    let place: Location = server.place(prefix).parse().expect("an address");
-    Real::open_with(&place, server.variables())
+    Real::open_with(&server.location(prefix), server.variables())
 }
 
-/// Removes the segments up to index `upto` from the manifest, and runs a sweep.
-fn sweep(real: &mut Real, upto: u64) -> cold::jobs::sweep::Swept {
-    let change = Change::Truncate { upto, now: 0 };
-    let id = real.tier.publish(change, Manifest::empty(GROUP));
-    real.finish(id.expect("idle")).expect("published");
-    let id = real.tier.sweep(GROUP, u64::MAX, 0).expect("idle");
-    match real.finish(id) {
-        Ok(Finished::Swept(swept)) => swept,
-        other => panic!("{other:?}"),
-    }
-}
-
-fn refusal(result: Result<Finished, JobError>) -> String {
+fn refusal<T: std::fmt::Debug>(result: Result<T, JobError>) -> String {
     match result {
         Err(JobError::Store(StoreError::Denied(why))) => why,
         other => panic!("it is refused: {other:?}"),
     }
-}
-
-fn upload(real: &mut Real, nth: u64, bytes: usize) -> Result<Finished, JobError> {
-    let (segment, content) = file(nth, bytes);
-    let id = real.tier.upload(segment, content, None).expect("idle");
-    real.finish(id)
 }
 
 /// The encoding of prefixes in keys must not change, so that existing stores stay readable.
@@ -82,7 +62,7 @@ fn every_prefix_is_listed_read_and_swept_where_it_always_was() {
             }
             other => panic!("{prefix}: {other:?}"),
         }
-        let swept = sweep(&mut real, 20);
+        let swept = real.delete_upto(20);
         assert_eq!((swept.named, swept.deleted), (3, 2), "{prefix}");
         assert_eq!(real.fetch(segments[4]).as_ref(), Ok(&*file(4, 300).1));
         nothing_is_behind_the_end(&mut real);
@@ -102,7 +82,7 @@ fn a_final_answer_is_told_at_once() {
     ] {
         let server = Server::start();
         server.answers(move |request| (request.method == "PUT").then_some((status, code)));
-        let why = refusal(upload(&mut open(&server, "x"), 1, 100));
+        let why = refusal(open(&server, "x").upload(1, 100));
         assert!(why.contains(code) && why.contains("creating v1/"), "{why}");
         let asked = server.bucket().asked.len();
         assert!(asked <= 2, "{status} {code} is asked {asked} times");
@@ -148,8 +128,7 @@ fn without_the_right_to_list_it_is_said_what_is_missing() {
     let server = Server::start();
     server.bucket().may_list = false;
     let mut real = open(&server, "x");
-    let read = real.tier.publish(Change::Read, Manifest::empty(GROUP));
-    let why = refusal(real.finish(read.expect("idle")));
+    let why = refusal(real.publish(Change::Read));
     assert!(why.contains("s3:ListBucket"), "{why}");
     let groups = real.tier.groups().expect("idle");
     let why = refusal(real.finish(groups));
@@ -208,7 +187,7 @@ fn one_refusal_takes_no_checksum_from_a_bucket_that_wants_them() {
             first(request).or(is_bare.then_some((400, "InvalidRequest")))
         });
         let mut real = open(&server, "x");
-        refusal(upload(&mut real, 1, 100));
+        refusal(real.upload(1, 100));
         let segment = real.offload(1, 100);
         assert!(real.fetch(segment).is_ok(), "{code}");
     }
@@ -232,7 +211,7 @@ fn what_may_not_be_deleted_keeps_no_other_object() {
             let is_kept = request.method == "DELETE" && request.key.ends_with(&kept);
             is_kept.then_some((status, code))
         });
-        let swept = sweep(&mut real, 50);
+        let swept = real.delete_upto(50);
         assert_eq!(
             (swept.deleted, swept.locked, swept.named),
             (4, 1, 1),
@@ -259,9 +238,11 @@ fn variables_of_the_client_have_their_effect_and_the_address_comes_first() {
         variables.extend(more.map(|(name, value)| (name.to_owned(), value.to_owned())));
         variables
     };
-    let here: Location = server.place("x").parse().expect("an address");
     let elsewhere = other.url();
-    let mut real = Real::open_with(&here, with(&[("AWS_ENDPOINT_URL_S3", &elsewhere)]));
+    let mut real = Real::open_with(
+        &server.location("x"),
+        with(&[("AWS_ENDPOINT_URL_S3", &elsewhere)]),
+    );
     real.offload(1, 100);
     assert_eq!(other.bucket().asked.len(), 0);
     let bare: Location = "s3://bucket/x".parse().expect("an address");
@@ -293,10 +274,8 @@ fn a_role_that_is_not_there_is_no_missing_object_and_a_busy_agent_is_no_refusal(
         ("AWS_PROXY_EXCLUDES", "127.0.0.1".to_owned()),
     ];
     let variables = variables.map(|(name, value)| (name.to_owned(), value));
-    let place: Location = server.place("x").parse().expect("an address");
-    let mut real = Real::open_with(&place, variables.to_vec());
-    let read = real.tier.publish(Change::Read, Manifest::empty(GROUP));
-    let why = refusal(real.finish(read.expect("idle")));
+    let mut real = Real::open_with(&server.location("x"), variables.to_vec());
+    let why = refusal(real.publish(Change::Read));
     assert!(why.contains("no credentials"), "{why}");
     let asked = std::mem::take(&mut server.bucket().asked);
     assert!(asked.iter().all(|(_, key)| key == "role"), "{asked:?}");
@@ -313,8 +292,7 @@ fn a_server_that_wants_no_signatures_is_understood() {
     });
     let mut variables = server.variables();
     variables.push(("AWS_SKIP_SIGNATURE".to_owned(), "yes".to_owned()));
-    let place: Location = server.place("x").parse().expect("an address");
-    let mut real = Real::open_with(&place, variables);
+    let mut real = Real::open_with(&server.location("x"), variables);
     let segment = real.offload(1, 100);
     assert!(real.fetch(segment).is_ok());
 }
@@ -322,19 +300,17 @@ fn a_server_that_wants_no_signatures_is_understood() {
 #[test]
 fn a_private_authority_is_trusted_where_the_environment_names_it() {
     let server = Server::start_private();
-    let place: Location = server.place("x").parse().expect("an address");
-    let read = |real: &mut Real| {
-        let id = real.tier.publish(Change::Read, Manifest::empty(GROUP));
-        real.finish(id.expect("idle"))
-    };
-    let mut stranger = Real::open_with(&place, server.variables());
-    assert!(read(&mut stranger).is_err(), "nobody knows the authority");
+    let mut stranger = Real::open_with(&server.location("x"), server.variables());
+    assert!(
+        stranger.publish(Change::Read).is_err(),
+        "nobody knows the authority"
+    );
     assert_eq!(server.bucket().asked.len(), 0);
 
     let bundle = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/tls/authority.pem");
     let mut variables = server.variables();
     variables.push(("AWS_CA_BUNDLE".to_owned(), bundle.to_owned()));
-    let mut real = Real::open_with(&place, variables);
+    let mut real = Real::open_with(&server.location("x"), variables);
     let segment = real.offload(1, 100);
     assert!(real.fetch(segment).is_ok());
     // Locks use a separate client.

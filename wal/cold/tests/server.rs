@@ -162,9 +162,10 @@ impl Server {
         format!("{}://{}", self.scheme, self.address)
     }
 
-    /// Returns the bucket's address with this prefix, in the form that `--cold` takes.
-    pub(crate) fn place(&self, prefix: &str) -> String {
-        format!("s3://bucket/{prefix}?endpoint={}&region=here", self.url())
+    /// Returns the location of the bucket with this prefix.
+    pub(crate) fn location(&self, prefix: &str) -> cold::location::Location {
+        let address = format!("s3://bucket/{prefix}?endpoint={}&region=here", self.url());
+        address.parse().expect("an address")
     }
 
     /// Returns credentials and proxy settings that keep the client from contacting any other

@@ -8,9 +8,8 @@ use cold::jobs::publish::Change;
 use cold::manifest::Manifest;
 use cold::store::memory::{Faults, Memory};
 use cold::store::{Busy, Ended, ObjectStore, Task};
-use cold::tier::Finished;
 
-use crate::driving::{Driven, GROUP};
+use crate::driving::Driven;
 
 /// One writer's handle to the shared store. It receives only the results of its own tasks.
 #[derive(Clone)]
@@ -21,6 +20,24 @@ pub(crate) struct Shared {
 }
 
 const WHO: u32 = 48;
+
+impl Shared {
+    pub(crate) fn new(store: Memory) -> Self {
+        Self {
+            who: 0,
+            store: Rc::new(RefCell::new(store)),
+            heard: Rc::default(),
+        }
+    }
+
+    /// Returns the handle of the writer with this number.
+    pub(crate) fn for_writer(&self, who: u64) -> Self {
+        Self {
+            who,
+            ..self.clone()
+        }
+    }
+}
 
 impl ObjectStore for Shared {
     fn submit(&mut self, token: u64, task: Task) -> Result<(), Busy> {
@@ -51,12 +68,5 @@ pub(crate) fn newest(store: &Rc<RefCell<Memory>>) -> Manifest {
         heard: Rc::default(),
     };
     let mut driven = Driven::new(shared, false, 1);
-    let id = driven
-        .tier
-        .publish(Change::Read, Manifest::empty(GROUP))
-        .expect("idle");
-    match driven.finish(id, &mut || {}) {
-        Ok(Finished::Published(manifest)) => manifest,
-        other => panic!("the manifest reads: {other:?}"),
-    }
+    driven.publish(Change::Read).expect("the manifest reads")
 }

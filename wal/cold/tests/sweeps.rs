@@ -10,13 +10,13 @@ use cold::jobs::JobError;
 use cold::jobs::sweep::Swept;
 use cold::jobs::upload::{File, Resume};
 use cold::manifest::ManifestError;
-use cold::name::{self, ContentHash, Segment};
-use cold::offload::{Offloads, Policy, SegmentUpload};
+use cold::name::{self, Segment};
+use cold::offload::{Policy, SegmentUpload};
 use cold::scheduler::Scheduler;
 use cold::store::memory::{Faults, Memory};
-use cold::tier::{Finished, JobId, Tier};
+use cold::tier::{Finished, JobId};
 
-use crate::driving::{Driven, GROUP, dice};
+use crate::driving::{Driven, GROUP, dice, segment_of};
 use crate::schedulers::{GRACE, World, file, upload};
 use crate::sharing::Shared;
 
@@ -29,7 +29,7 @@ fn sweep(driven: &mut Driven<Shared>) -> JobId {
 }
 
 fn swept(driven: &mut Driven<Shared>, id: JobId) -> Swept {
-    match driven.finish(id, &mut || {}) {
+    match driven.finish(id) {
         Ok(Finished::Swept(swept)) => swept,
         other => panic!("it sweeps: {other:?}"),
     }
@@ -55,17 +55,10 @@ fn finish(world: &World, scheduler: &mut Scheduler<Shared>) -> Segment {
 /// Uploads a segment without publishing it, like a writer that died in between.
 fn orphan(world: &mut World, first: u64, last: u64) -> Segment {
     let bytes = file(first, last);
-    let orphan = Segment {
-        group: GROUP,
-        first,
-        last,
-        bytes: bytes.len() as u64,
-        hash: ContentHash::of(&bytes),
-        copy: 0,
-    };
+    let orphan = segment_of(first, last, &bytes);
     let mut dead = Driven::new(world.shared(), false, 1);
     let id = dead.tier.upload(orphan, bytes, None).expect("idle");
-    dead.finish(id, &mut || {}).expect("no faults");
+    dead.finish(id).expect("no faults");
     orphan
 }
 
@@ -157,9 +150,7 @@ fn an_upload_that_is_gone_on_with_after_the_grace_is_not_deleted() {
         }
     }
     world.pass(2 * GRACE);
-    let tier = Tier::new(world.shared(), false, 1 << 30);
-    let offloads = Offloads::new(tier, Policy::Keep).with_resumes(resumes);
-    let mut second = Scheduler::new(offloads, 1 << 20, Plan::usual());
+    let mut second = world.resumed(resumes, Plan::usual());
     assert!(second.offer(large()).is_ok());
     while world.store.borrow().tasks_done("complete") == 0 {
         world.turn(&mut second, &mut random);
@@ -183,7 +174,7 @@ fn nothing_is_deleted_under_a_manifest_that_lacks_edits_or_is_not_there() {
     let fill = || {
         let mut driven = Driven::new(Memory::new(), false, 1);
         for nth in 0..12 {
-            driven.offload(nth, 100).expect("no faults");
+            driven.offload(nth, 100);
         }
         driven
     };
@@ -195,8 +186,7 @@ fn nothing_is_deleted_under_a_manifest_that_lacks_edits_or_is_not_there() {
     for lost in 1..=12 {
         let mut driven = fill();
         driven.tier.store().lose(&name::edit(GROUP, lost));
-        let id = driven.tier.sweep(GROUP, FAR, 0).expect("idle");
-        if let Err(JobError::Manifest { name, error }) = driven.finish(id, &mut || {}) {
+        if let Err(JobError::Manifest { name, error }) = driven.sweep(FAR, 0) {
             let missing = (name::edit(GROUP, lost), ManifestError::Missing);
             assert_eq!((name, error), missing);
             told += 1;
@@ -210,27 +200,21 @@ fn nothing_is_deleted_under_a_manifest_that_lacks_edits_or_is_not_there() {
     for number in 1..=12 {
         driven.tier.store().lose(&name::edit(GROUP, number));
     }
-    let id = driven.tier.sweep(GROUP, FAR, 0).expect("idle");
-    assert!(driven.finish(id, &mut || {}).is_ok());
+    assert!(driven.sweep(FAR, 0).is_ok());
     assert_eq!(segments(&mut driven), 12, "no manifest, no sweep");
 }
 
 #[test]
 fn an_object_that_may_not_be_deleted_keeps_no_other_and_is_given_up_once() {
     let mut driven = Driven::new(Memory::new(), false, 1);
-    driven.offload(0, 100).expect("no faults");
+    driven.offload(0, 100);
     for nth in 1..12 {
         driven.tier.store().lock_seconds = if matches!(nth, 6 | 7) { 1_000 } else { 0 };
-        let (segment, content) = crate::driving::file(nth, 100);
-        let id = driven.tier.upload(segment, content, None).expect("idle");
-        driven.finish(id, &mut || {}).expect("no faults");
+        driven.upload(nth, 100).expect("no faults");
     }
     let mut sweep = || {
-        let id = driven.tier.sweep(GROUP, FAR, 0).expect("idle");
-        match driven.finish(id, &mut || {}) {
-            Ok(Finished::Swept(swept)) => (swept.deleted, swept.locked),
-            other => panic!("{other:?}"),
-        }
+        let swept = driven.sweep(FAR, 0).expect("no faults");
+        (swept.deleted, swept.locked)
     };
     assert_eq!((sweep(), sweep(), sweep()), ((9, 2), (0, 2), (0, 2)));
     let edits = driven.tier.store().objects();

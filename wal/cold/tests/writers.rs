@@ -1,10 +1,6 @@
 //! Tests that every published segment stays reachable when several writers race and are killed at
 //! any step.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::rc::Rc;
-
 use cold::jobs::publish::Change;
 use cold::manifest::{Manifest, Retention};
 use cold::name::Segment;
@@ -74,17 +70,12 @@ fn no_writer_loses_what_another_or_itself_was_told() {
             slow: 4,
             ..Faults::default()
         };
-        let store = Rc::new(RefCell::new(Memory::with_faults(faults, dice(seed))));
-        let heard = Rc::new(RefCell::new(BTreeMap::new()));
+        let handle = Shared::new(Memory::with_faults(faults, dice(seed)));
         let mut random = dice(seed + 1_000);
         let mut lives = 0;
         let mut shared = || {
             lives += 1;
-            Shared {
-                who: lives,
-                store: Rc::clone(&store),
-                heard: Rc::clone(&heard),
-            }
+            handle.for_writer(lives)
         };
         let mut writers: Vec<Writer> = (0..3)
             .map(|nth| Writer {
@@ -102,7 +93,7 @@ fn no_writer_loses_what_another_or_itself_was_told() {
             }
             writers[which].turn(step * 40_000_000, &mut random);
         }
-        let manifest = newest(&store);
+        let manifest = newest(&handle.store);
         for writer in &writers {
             told_in_all += writer.told.len();
             for segment in &writer.told {
@@ -113,9 +104,7 @@ fn no_writer_loses_what_another_or_itself_was_told() {
             }
         }
         for stored in manifest.segments() {
-            let object = stored.segment.object();
-            let store = store.borrow();
-            let is_there = store.objects().any(|(name, _)| name == object);
+            let is_there = handle.store.borrow().has(&stored.segment.object());
             assert!(
                 is_there,
                 "seed {seed}: the manifest names what is not there"
@@ -128,19 +117,11 @@ fn no_writer_loses_what_another_or_itself_was_told() {
 
 #[test]
 fn a_writer_that_stood_still_for_long_does_not_write_beside_the_newest_manifest() {
-    let store = Rc::new(RefCell::new(Memory::new()));
-    let heard = Rc::new(RefCell::new(BTreeMap::new()));
-    let shared = |who| Shared {
-        who,
-        store: Rc::clone(&store),
-        heard: Rc::clone(&heard),
-    };
-    let mut quick = Driven::new(shared(1), false, 1);
-    let mut slow = Driven::new(shared(2), false, 2);
-    quick.offload(0, 100).expect("no faults");
-    let (segment, content) = file(50, 100);
-    let id = slow.tier.upload(segment, content, None).expect("idle");
-    slow.finish(id, &mut || {}).expect("no faults");
+    let handle = Shared::new(Memory::new());
+    let mut quick = Driven::new(handle.for_writer(1), false, 1);
+    let mut slow = Driven::new(handle.for_writer(2), false, 2);
+    quick.offload(0, 100);
+    let segment = slow.upload(50, 100).expect("no faults");
     let change = stored(segment, Retention::Keep);
     let id = slow
         .tier
@@ -151,17 +132,16 @@ fn a_writer_that_stood_still_for_long_does_not_write_beside_the_newest_manifest(
         slow.turn();
     }
     for nth in 1..30 {
-        quick.offload(nth, 100).expect("no faults");
+        quick.offload(nth, 100);
     }
-    let Ok(Finished::Published(manifest)) = slow.finish(id, &mut || {}) else {
+    let Ok(Finished::Published(manifest)) = slow.finish(id) else {
         panic!("it gets on in the end");
     };
     assert_eq!((manifest.segments().len(), manifest.number), (31, 31));
-    let newest = newest(&store);
+    let newest = newest(&handle.store);
     assert!(newest.names(&segment) && newest.names(&file(29, 100).0));
-    let id = quick.tier.sweep(GROUP, 10_000, 10).expect("idle");
-    quick.finish(id, &mut || {}).expect("no faults");
-    let store = store.borrow();
+    quick.sweep(10_000, 10).expect("no faults");
+    let store = handle.store.borrow();
     let count = |folder| {
         store
             .objects()
@@ -175,30 +155,16 @@ fn a_writer_that_stood_still_for_long_does_not_write_beside_the_newest_manifest(
 fn a_sweep_deletes_only_what_nobody_names() {
     let mut driven = Driven::new(Memory::new(), false, 1);
     driven.tier.store().now = 1_000;
-    let segments: Vec<Segment> = (0..4)
-        .map(|nth| driven.offload(nth, 100).expect("no faults"))
-        .collect();
+    let segments: Vec<Segment> = (0..4).map(|nth| driven.offload(nth, 100)).collect();
     // Create unreferenced objects: one that is never published, and two that a merge replaces.
-    let (orphan, content) = file(9, 100);
-    let id = driven.tier.upload(orphan, content, None).expect("idle");
-    driven.finish(id, &mut || {}).expect("no faults");
+    driven.upload(9, 100).expect("no faults");
     let (mut merged, content) = file(8, 300);
     (merged.first, merged.last) = (segments[0].first, segments[1].last);
     let id = driven.tier.upload(merged, content, None).expect("idle");
-    driven.finish(id, &mut || {}).expect("no faults");
+    driven.finish(id).expect("no faults");
     let change = stored(merged, Retention::Keep);
-    let id = driven
-        .tier
-        .publish(change, Manifest::empty(GROUP))
-        .expect("idle");
-    driven.finish(id, &mut || {}).expect("no faults");
-    let mut sweep = |now| {
-        let id = driven.tier.sweep(GROUP, now, 3_600).expect("idle");
-        match driven.finish(id, &mut || {}) {
-            Ok(Finished::Swept(swept)) => swept,
-            other => panic!("{other:?}"),
-        }
-    };
+    driven.publish(change).expect("no faults");
+    let mut sweep = |now| driven.sweep(now, 3_600).expect("no faults");
     let young = sweep(2_000);
     assert_eq!((young.named, young.deleted, young.young), (3, 0, 3));
     let swept = sweep(10_000);
@@ -220,25 +186,11 @@ fn what_is_kept_for_a_time_goes_after_it_and_what_is_locked_stays() {
         (1, Retention::Locked(500)),
         (2, Retention::Keep),
     ] {
-        let (segment, content) = file(nth, 100);
-        let id = driven.tier.upload(segment, content, None).expect("idle");
-        driven.finish(id, &mut || {}).expect("no faults");
-        let id = driven
-            .tier
-            .publish(stored(segment, retention), Manifest::empty(GROUP))
-            .expect("idle");
-        driven.finish(id, &mut || {}).expect("no faults");
+        let segment = driven.upload(nth, 100).expect("no faults");
+        let change = stored(segment, retention);
+        driven.publish(change).expect("no faults");
     }
-    let mut count_after = |change| {
-        let id = driven
-            .tier
-            .publish(change, Manifest::empty(GROUP))
-            .expect("idle");
-        match driven.finish(id, &mut || {}) {
-            Ok(Finished::Published(manifest)) => manifest.segments().len(),
-            other => panic!("{other:?}"),
-        }
-    };
+    let mut count_after = |change| driven.publish(change).expect("no faults").segments().len();
     assert_eq!(count_after(Change::Expire(100)), 3);
     assert_eq!(count_after(Change::Expire(101)), 2);
     let truncate = |now| Change::Truncate { upto: 1_000, now };
@@ -250,11 +202,7 @@ fn what_is_kept_for_a_time_goes_after_it_and_what_is_locked_stays() {
     assert_eq!(count_after(Change::Expire(501)), 0);
     let mut sweep = |now| {
         driven.tier.store().now = now;
-        let id = driven.tier.sweep(GROUP, now, 10).expect("idle");
-        match driven.finish(id, &mut || {}) {
-            Ok(Finished::Swept(swept)) => swept,
-            other => panic!("{other:?}"),
-        }
+        driven.sweep(now, 10).expect("no faults")
     };
     let held = sweep(400);
     assert_eq!(
@@ -268,19 +216,10 @@ fn what_is_kept_for_a_time_goes_after_it_and_what_is_locked_stays() {
 #[test]
 fn snapshots_spare_reading_and_are_no_truth_of_their_own() {
     let mut driven = Driven::new(Memory::new(), false, 1);
-    let segments: Vec<Segment> = (0..200)
-        .map(|nth| driven.offload(nth, 10).expect("no faults"))
-        .collect();
+    let segments: Vec<Segment> = (0..200).map(|nth| driven.offload(nth, 10)).collect();
     let read = |driven: &mut Driven<Memory>| {
         let before = driven.tier.counts().tasks;
-        let change = Change::Read;
-        let id = driven
-            .tier
-            .publish(change, Manifest::empty(GROUP))
-            .expect("idle");
-        let Ok(Finished::Published(manifest)) = driven.finish(id, &mut || {}) else {
-            panic!("it reads");
-        };
+        let manifest = driven.publish(Change::Read).expect("it reads");
         assert_eq!((manifest.number, manifest.segments().len()), (200, 200));
         assert!(segments.iter().all(|segment| manifest.names(segment)));
         driven.tier.counts().tasks - before
@@ -296,9 +235,6 @@ fn snapshots_spare_reading_and_are_no_truth_of_their_own() {
     let slower = read(&mut driven);
     assert!(slower > quick + 60, "{slower} requests");
     driven.tier.store().now = 10_000;
-    let id = driven.tier.sweep(GROUP, 10_000, 10).expect("idle");
-    assert!(matches!(
-        driven.finish(id, &mut || {}),
-        Ok(Finished::Swept(swept)) if swept.snapshots == 1 && swept.deleted == 0
-    ));
+    let swept = driven.sweep(10_000, 10).expect("no faults");
+    assert_eq!((swept.snapshots, swept.deleted), (1, 0));
 }

@@ -6,3 +6,5 @@ mod nonsense;
 mod segment_corruption;
 mod segments;
 mod support;
+#[path = "../../tests/worked_example.rs"]
+mod worked_example;

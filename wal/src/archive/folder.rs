@@ -637,7 +637,9 @@ fn written(
     state: &Arc<FolderState>,
     partials: &mut Partials,
     leaving: &mut Departures,
-    (name, place, is_made): (Name, Place, bool),
+    name: Name,
+    place: Place,
+    is_made: bool,
     append: impl FnOnce(Partial) -> io::Result<Partial>,
 ) -> Option<Completion> {
     let key = (Arc::as_ptr(state) as usize, name);
@@ -673,7 +675,7 @@ fn perform(
     match command {
         Command::Write(name, piece, place) => {
             let append = |partial: Partial| partial.append(&piece, place.is_last);
-            let answer = written(state, partials, leaving, (name, place, false), append);
+            let answer = written(state, partials, leaving, name, place, false, append);
             state.waiting.fetch_sub(piece.len(), Ordering::AcqRel);
             answer
         }
@@ -683,7 +685,7 @@ fn perform(
                 let step = move || partial.append(&piece, place.is_last);
                 idle.run(|| state.hurries(), step)
             };
-            let answer = written(state, partials, leaving, (name, place, false), append);
+            let answer = written(state, partials, leaving, name, place, false, append);
             state.waiting.fetch_sub(bytes, Ordering::AcqRel);
             answer
         }
@@ -692,7 +694,7 @@ fn perform(
                 let step = move || partial.append(&piece.bytes, place.is_last);
                 idle.run(|| state.hurries(), step)
             };
-            written(state, partials, leaving, (name, place, true), append)
+            written(state, partials, leaving, name, place, true, append)
         }
         Command::Abandon(name) | Command::AbandonMade(name) => {
             let is_made = matches!(command, Command::AbandonMade(_));
@@ -725,7 +727,7 @@ fn perform(
         Command::Read(name, offset, bytes, token)
         | Command::ReadSome(name, offset, bytes, token) => {
             let may_end = matches!(command, Command::ReadSome(..));
-            let read = read(state, name, (offset, bytes), may_end);
+            let read = read(state, name, offset, bytes, may_end);
             Some(Completion::Read(token, read.map_err(|error| fault(&error))))
         }
     }
@@ -890,7 +892,8 @@ fn unless_missing(removed: io::Result<()>) -> Result<(), ArchiveError> {
 fn read(
     state: &FolderState,
     name: Name,
-    (offset, bytes): (u64, usize),
+    offset: u64,
+    bytes: usize,
     may_end: bool,
 ) -> io::Result<Bytes> {
     let within = |length: u64| match may_end {

@@ -16,7 +16,7 @@ use rustix::fs::{Mode, OFlags};
 use crate::block::buffer::Buffer;
 use crate::device::lock::Lock;
 #[cfg(target_os = "linux")]
-use crate::device::marks::FolderMarks;
+use crate::device::watermarks::FolderMarks;
 use crate::device::{Action, DeviceError, UNREADABLE};
 use crate::marks::MarkStore;
 use crate::shortage::Shortage;

@@ -91,8 +91,10 @@ struct Written {
 /// A range on the disk: slot, offset and length in bytes.
 type Range = (u32, u64, u64);
 
-fn overlap((slot, offset, bytes): Range, (other, from, length): Range) -> bool {
-    slot == other && offset < from + length && from < offset + bytes
+/// Returns whether the range of `bytes` at `offset` of the file `slot` overlaps another range.
+fn overlap(slot: u32, offset: u64, bytes: u64, other: Range) -> bool {
+    let (other_slot, from, length) = other;
+    slot == other_slot && offset < from + length && from < offset + bytes
 }
 
 impl Written {
@@ -388,7 +390,8 @@ impl MemoryDisk {
             .filter(|&count| count > 0)?;
         let nth = (roll % count as u64) as usize;
         let chosen = &inner.written[nth];
-        let touches = |other: &Written| overlap(other.range(), chosen.range());
+        let touches =
+            |other: &Written| overlap(other.slot, other.offset, other.bytes, chosen.range());
         let mut later = inner.written.iter().skip(nth + 1);
         let before = |order: u64| order < chosen.order;
         let is_first = !inner
@@ -609,8 +612,8 @@ impl Inner {
 
     fn read(&self, slot: u32, offset: u64, into: &mut [u8]) -> Result<(), DeviceError> {
         let end = offset + into.len() as u64;
-        let asked = (slot, offset, into.len() as u64);
-        if self.unreadable.iter().any(|&bad| overlap(bad, asked)) {
+        let is_hit = |&bad: &Range| overlap(slot, offset, into.len() as u64, bad);
+        if self.unreadable.iter().any(is_hit) {
             return Err(DeviceError::Io {
                 action: Action::Read,
                 slot: Some(slot),
@@ -637,7 +640,9 @@ impl Inner {
 
     fn remember(
         &mut self,
-        (slot, offset, bytes): (u32, u64, usize),
+        slot: u32,
+        offset: u64,
+        bytes: usize,
         order: u64,
         before: Vec<Box<[u8]>>,
     ) {
@@ -659,9 +664,10 @@ impl Inner {
     /// Clears the read errors and stale reads that overlap a written range, because writing a
     /// sector repairs it.
     fn mend(&mut self, written: Range) {
-        self.unreadable.retain(|&bad| !overlap(bad, written));
+        self.unreadable
+            .retain(|&(slot, offset, bytes)| !overlap(slot, offset, bytes, written));
         self.stale
-            .retain(|(slot, offset, old)| !overlap((*slot, *offset, old.len() as u64), written));
+            .retain(|(slot, offset, old)| !overlap(*slot, *offset, old.len() as u64, written));
     }
 
     fn check_shortage(&self, action: Action, slot: u32) -> Result<(), DeviceError> {
@@ -707,7 +713,7 @@ impl Inner {
                     let keep = |page| before.push(page);
                     file.exchange(offset as usize, &operation.buffer[..bytes], keep);
                 }
-                self.remember((slot, offset, bytes), order, before);
+                self.remember(slot, offset, bytes, order, before);
                 self.mend((slot, offset, bytes as u64));
                 Ok(())
             }
@@ -914,7 +920,7 @@ impl Device for MemoryDevice {
             return Err(short);
         }
         let order = inner.begun;
-        inner.remember((slot, offset, bytes), order, before);
+        inner.remember(slot, offset, bytes, order, before);
         Ok(())
     }
 

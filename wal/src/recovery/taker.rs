@@ -67,7 +67,8 @@ impl Taker<'_> {
         &mut self,
         found: &Found<'_>,
         lsn: u64,
-        (block, offset): (&[u8], u64),
+        block: &[u8],
+        offset: u64,
         cipher: &mut LogCipher,
     ) {
         let stored = &block[found.offset as usize - offset as usize..];

@@ -96,10 +96,10 @@ impl<D: Source> Walk<'_, D> {
         self.expected = first.first_block;
         self.next_lsn = first.first_lsn;
         if first.header.is_none()
-            && self.look_ahead((0, FIRST_BLOCK_AT)).durable < first.begins_at_least()
+            && self.look_ahead(0, FIRST_BLOCK_AT).durable < first.begins_at_least()
         {
             // The log's very first write was torn, so nothing was ever acknowledged.
-            return (self.end((0, FIRST_BLOCK_AT)), true);
+            return (self.end(0, FIRST_BLOCK_AT), true);
         }
         self.enter(0);
         if first.first_offset > FIRST_BLOCK_AT {
@@ -116,18 +116,20 @@ impl<D: Source> Walk<'_, D> {
         if is_front_lost {
             self.lose_unknown();
         }
-        let mut at = (0, first.first_offset);
+        let (mut nth, mut offset) = (0, first.first_offset);
         loop {
-            match self.step(at) {
-                NextBlock::Go(next) => at = next,
-                NextBlock::End(at, is_sound) => return (self.end(at), is_sound),
+            match self.step(nth, offset) {
+                NextBlock::Go(next) => (nth, offset) = next,
+                NextBlock::End((nth, offset), is_sound) => {
+                    return (self.end(nth, offset), is_sound);
+                }
             }
         }
     }
 
     /// Returns the location at which writing continues. A segment without any valid block is
     /// discarded and will be started again.
-    fn end(&mut self, (nth, offset): At) -> Place {
+    fn end(&mut self, nth: usize, offset: u64) -> Place {
         let candidate = self.segments[nth];
         let seeds = self.life.seeds(candidate.segment, self.incarnation);
         let (slot, segment, offset) = (candidate.slot, candidate.segment, offset as u32);
@@ -168,7 +170,7 @@ impl<D: Source> Walk<'_, D> {
         }
     }
 
-    fn step(&mut self, (nth, offset): At) -> NextBlock {
+    fn step(&mut self, nth: usize, offset: u64) -> NextBlock {
         let candidate = self.segments[nth];
         if offset + PAGE > self.end_of(nth) {
             let Some(next) = self.following(nth) else {
@@ -184,27 +186,32 @@ impl<D: Source> Walk<'_, D> {
                 self.enter(nth + 1);
                 return NextBlock::Go((nth + 1, FIRST_BLOCK_AT));
             }
-            return self.hole((nth, offset), None);
+            return self.hole(nth, offset, None);
         }
         let header = header_at(&mut self.window, &self.life, &candidate, offset);
         let Some(header) = header.filter(|header| self.follows(header)) else {
-            return self.hole((nth, offset), None);
+            return self.hole(nth, offset, None);
         };
         let block = self
             .window
             .view(candidate.slot, offset, header.block_bytes());
         let is_intact = block::is_intact(&header, header.seeds(&self.life), block);
         if !is_intact && !is_planted(Mutant::TornTailAccepted) {
-            return self.hole((nth, offset), Some(header));
+            return self.hole(nth, offset, Some(header));
         }
-        self.accept((nth, offset), &header, true);
+        self.accept(nth, offset, &header, true);
         NextBlock::Go((nth, offset + header.block_bytes() as u64))
     }
 
     /// Returns the segment after the `nth`, unless a later incarnation has invalidated it.
     fn following(&self, nth: usize) -> Option<Candidate> {
         let next = self.segments.get(nth + 1)?;
-        (!self.origins.is_void(next.incarnation, next.first_block)).then_some(*next)
+        (!self.is_void(next)).then_some(*next)
+    }
+
+    /// Returns whether a later incarnation has invalidated this segment.
+    fn is_void(&self, segment: &Candidate) -> bool {
+        (self.origins).is_void(segment.incarnation, segment.first_block)
     }
 
     /// Returns the offset at which the `nth` segment ends according to the next segment's header,
@@ -253,9 +260,9 @@ impl<D: Source> Walk<'_, D> {
 
     /// Decides whether a hole is a torn tail or damage, and handles it. `torn` is the block's
     /// header if that is readable.
-    fn hole(&mut self, (nth, offset): At, torn: Option<BlockHeader>) -> NextBlock {
+    fn hole(&mut self, nth: usize, offset: u64, torn: Option<BlockHeader>) -> NextBlock {
         let behind = offset + torn.map_or(PAGE, |header| header.block_bytes() as u64);
-        let ahead = self.look_ahead((nth, behind));
+        let ahead = self.look_ahead(nth, behind);
         let candidate = self.segments[nth];
         if ahead.durable < self.expected || is_planted(Mutant::CutsAtDamage) {
             let torn_bytes = torn.map_or(0, |header| header.block_bytes() as u64);
@@ -272,7 +279,7 @@ impl<D: Source> Walk<'_, D> {
             return NextBlock::End((nth, offset), true);
         }
         if let Some(header) = torn {
-            self.accept((nth, offset), &header, false);
+            self.accept(nth, offset, &header, false);
             return NextBlock::Go((nth, offset + header.block_bytes() as u64));
         }
         let end = self.end_of(nth);
@@ -281,8 +288,8 @@ impl<D: Source> Walk<'_, D> {
             // All blocks up to the next valid one were durable, so this is damage, and the walk
             // continues after it.
             Some((next, header)) if header.sequence.get() <= ahead.durable + 1 => {
-                if !self.salvage((nth, offset), next, &header) {
-                    self.skip((nth, offset), next);
+                if !self.salvage(nth, offset, next, &header) {
+                    self.skip(nth, offset, next);
                 }
                 self.expected = header.sequence.get();
                 self.previous_crc = None;
@@ -305,14 +312,11 @@ impl<D: Source> Walk<'_, D> {
     }
 
     /// Reports everything between two positions as damaged, and enters the segments on the way.
-    fn skip(&mut self, (nth, offset): At, next: At) {
+    fn skip(&mut self, nth: usize, offset: u64, next: At) {
         for skipped in nth..=next.0 {
             let candidate = self.segments[skipped];
             if skipped > nth {
-                if self
-                    .origins
-                    .is_void(candidate.incarnation, candidate.first_block)
-                {
+                if self.is_void(&candidate) {
                     continue;
                 }
                 self.enter(skipped);
@@ -341,7 +345,7 @@ impl<D: Source> Walk<'_, D> {
     }
 
     /// Scans the blocks after a hole until there is enough evidence to classify the hole.
-    fn look_ahead(&mut self, (nth, offset): At) -> Ahead {
+    fn look_ahead(&mut self, nth: usize, offset: u64) -> Ahead {
         let mut ahead = Ahead {
             durable: 0,
             next: None,
@@ -351,10 +355,7 @@ impl<D: Source> Walk<'_, D> {
         for nth_ahead in nth..self.segments.len() {
             let candidate = self.segments[nth_ahead];
             if nth_ahead > nth {
-                if self
-                    .origins
-                    .is_void(candidate.incarnation, candidate.first_block)
-                {
+                if self.is_void(&candidate) {
                     continue;
                 }
                 let said = candidate.header.map_or(0, |header| header.durable.get());
@@ -498,7 +499,7 @@ impl<D: Source> Walk<'_, D> {
 
     /// Accepts a block as part of the log: passes its records to the visitor and reports the
     /// damaged ones.
-    fn accept(&mut self, (nth, offset): At, header: &BlockHeader, is_intact: bool) {
+    fn accept(&mut self, nth: usize, offset: u64, header: &BlockHeader, is_intact: bool) {
         let candidate = self.segments[nth];
         self.origins
             .learn(header.incarnation.get(), header.origin.get());
@@ -567,7 +568,7 @@ impl<D: Source> Walk<'_, D> {
         let mut tally = Tally::default();
         for (found, lsn) in Records::trusting(header, seeds, block).zip(header.first_lsn.get()..) {
             tally.count(found.record.kind, found.turn);
-            taker.take(&found, lsn, (block, offset), &mut self.cipher);
+            taker.take(&found, lsn, block, offset, &mut self.cipher);
         }
         Seen {
             tally,
@@ -600,7 +601,7 @@ impl<D: Source> Walk<'_, D> {
         let mut lsn = header.first_lsn.get();
         loop {
             for found in records.by_ref() {
-                taker.take(&found, lsn, (block, offset), &mut self.cipher);
+                taker.take(&found, lsn, block, offset, &mut self.cipher);
                 lsn += 1;
             }
             let from = records.offset();
@@ -621,7 +622,7 @@ impl<D: Source> Walk<'_, D> {
     ///
     /// The records are verified with the incarnation of the previous block. That is correct for
     /// every block with records, because an incarnation starts with an empty block.
-    fn salvage(&mut self, (nth, offset): At, next: At, header: &BlockHeader) -> bool {
+    fn salvage(&mut self, nth: usize, offset: u64, next: At, header: &BlockHeader) -> bool {
         let candidate = self.segments[nth];
         let is_alone = header.sequence.get() == self.expected + 1 && self.incarnation > 0;
         let end = if next.0 == nth {

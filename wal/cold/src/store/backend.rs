@@ -1,10 +1,10 @@
 //! Passes a task to a folder or a bucket, under a deadline.
 
-use super::asked::Asked;
 use super::bucket::BucketClient;
 use super::deadline::{Deadlines, STALL};
 use super::folder::Folder;
 use super::remote::OpenError;
+use super::task_summary::Asked;
 use super::{Outcome, StoreError, Task};
 use crate::limits::{LIST_MAX, list_max};
 use crate::location::Location;

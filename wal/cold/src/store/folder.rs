@@ -21,9 +21,9 @@ use std::time::Duration;
 use self::calls::Calls;
 use self::files::Files;
 use self::root::Root;
-use super::asked::Asked;
 use super::deadline::Deadline;
 use super::remote::OpenError;
+use super::task_summary::Asked;
 use super::{Outcome, StoreError, Task};
 
 /// The time for which opening a store waits for the file system.

@@ -242,7 +242,7 @@ mod tests {
     use crate::name::{ContentHash, Segment};
     use crate::object::Encoder;
 
-    fn start_of((key, wrapped): (DataKey, WrappedKey)) -> bytes::Bytes {
+    fn start_of(key: &DataKey, wrapped: &WrappedKey) -> bytes::Bytes {
         let segment = Segment {
             group: 1,
             first: 1,
@@ -251,7 +251,7 @@ mod tests {
             hash: ContentHash::of(&[]),
             copy: 0,
         };
-        let pieces = Encoder::new(&segment, Some((&key, &wrapped))).finish();
+        let pieces = Encoder::new(&segment, Some((key, wrapped))).finish();
         pieces[0].clone()
     }
 
@@ -265,11 +265,12 @@ mod tests {
             until: made + BEFORE_STORED,
         });
         let other = derived::generate(&DataKey([2; 32]), &WrappedKey(b"other".to_vec()));
-        keys.stored_at(&start_of(other.unwrap()), made);
+        let (key, wrapped) = other.unwrap();
+        keys.stored_at(&start_of(&key, &wrapped), made);
         assert!(keys.derive(made + BEFORE_STORED).is_none());
         let mut now = made;
-        while let Some(key) = keys.derive(now) {
-            keys.stored_at(&start_of(key), now);
+        while let Some((key, wrapped)) = keys.derive(now) {
+            keys.stored_at(&start_of(&key, &wrapped), now);
             assert!(keys.derive(now + AFTER_STORED).is_none());
             now += Duration::from_secs(60);
         }

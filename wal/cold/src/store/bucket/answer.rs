@@ -16,7 +16,7 @@ use object_store::Error;
 use super::noted::{Last, last};
 use crate::location::Service;
 use crate::store::StoreError;
-use crate::store::asked::{Asked, Verb};
+use crate::store::task_summary::{Asked, Verb};
 
 /// Classifies a failed task by the client library's error and the last response.
 pub(super) fn failed(service: Service, asked: &Asked, error: &Error, last: Last) -> StoreError {

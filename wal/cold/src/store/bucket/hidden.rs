@@ -21,7 +21,7 @@ use super::signed::{Signed, milliseconds};
 use super::{Conclusion, PROBE, Prefix, lock};
 use crate::kinds::{Deleter, Kind, Lock};
 use crate::limits::{LIST_MAX, list_max};
-use crate::store::asked::Asked;
+use crate::store::task_summary::Asked;
 use crate::store::{IDENTITY, Listed, OWNER, StoreError, Task};
 
 /// The number of locks that are read at the same time.

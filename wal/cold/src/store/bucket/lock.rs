@@ -14,7 +14,7 @@ use object_store::path::Path;
 
 use super::answer::Said;
 use super::signed::{Response, Signed, milliseconds};
-use crate::store::asked::Asked;
+use crate::store::task_summary::Asked;
 use crate::store::{Outcome, StoreError};
 
 const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";

@@ -15,7 +15,7 @@ use object_store::signer::{SignedUrlOptions, Signer};
 use super::{answer, noted};
 use crate::location::Service;
 use crate::store::StoreError;
-use crate::store::asked::Asked;
+use crate::store::task_summary::Asked;
 
 /// The time for which a signed request is valid.
 const SIGNED_FOR: Duration = Duration::from_secs(300);
