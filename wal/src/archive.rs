@@ -314,7 +314,7 @@ pub trait Archive {
         self.read(now_ns, name, offset, bytes, token)
     }
 
-    /// Starts to retire a finished file, in place of any retired file of that name. No completion
+    /// Starts to retire a finished file, replacing any retired file of that name. No completion
     /// follows, and the file may be listed again after a crash. The default leaves it listed.
     fn retire(&mut self, now_ns: u64, name: Name) {
         let _ = (now_ns, name);

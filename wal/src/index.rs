@@ -110,7 +110,7 @@ impl Group {
         self.positions.push_back(position);
     }
 
-    /// Marks the entries from the group's end up to, but excluding, `index` as lost.
+    /// Records the entries from the group's end up to, but excluding, `index` as lost.
     pub(crate) fn put_gap(&mut self, index: u64) {
         while self.end() < index {
             self.positions.push_back(Position::LOST);

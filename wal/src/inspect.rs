@@ -1,6 +1,6 @@
 //! Examines a stopped log without writing to it, and reports its files, its records and any damage.
 //!
-//! It runs the same recovery code as opening the log, but does not read the marks. Encrypted
+//! It runs the same recovery code as opening the log, but does not read the watermarks. Encrypted
 //! payloads are returned as they are stored.
 
 use std::fs::{self, File};

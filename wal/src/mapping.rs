@@ -36,7 +36,7 @@ const ROW: usize = 128;
 const ANYBODY: usize = 0;
 
 /// The address range of a registered mapping. It is changed only under the lock of `FREE`, but the
-/// signal handler may read it at any moment.
+/// signal handler may read it at any time.
 struct MappedRange {
     /// The start address, or 0 if the entry is free. It is set last and cleared first, so a reader
     /// that sees the same start twice has read the matching end.

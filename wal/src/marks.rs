@@ -1,15 +1,15 @@
-//! Marks: a separate file that records how far the log, and each group in it, was durable.
+//! Watermarks, which record in a separate file how far the log, and each group in it, was durable.
 //!
 //! ```text
-//! the log's write is durable -> the marks are stored in memory -> acknowledgements are sent
+//! the log's write is durable -> the watermarks are stored in memory -> acknowledgements are sent
 //! ```
 //!
-//! - A log whose end was erased looks like a valid, shorter log. Its mark reveals the loss.
-//! - Marks cost a few stores to memory, and no write waits for them. The kernel writes them to the
-//!   disk a little later. They therefore survive a crash of the process at once, and a power
-//!   failure only after a delay. The boot id in a mark shows whether the machine has restarted
+//! - A log whose end was erased looks like a valid, shorter log. Its watermark reveals the loss.
+//! - Watermarks cost a few stores to memory, and no write waits for them. The kernel writes them to
+//!   the disk a little later. They therefore survive a crash of the process at once, and a power
+//!   failure only after a delay. The boot id in a watermark shows whether the machine has restarted
 //!   since.
-//! - Marks only add evidence. If they are missing or old, recovery relies on the log alone.
+//! - Watermarks only add evidence. If they are missing or old, recovery relies on the log alone.
 
 mod layout;
 
@@ -20,10 +20,10 @@ use crate::block::tally::Tally;
 
 pub use self::layout::PEER_MARKS_MAX;
 
-/// The interval in nanoseconds at which changed marks are written back to the disk.
+/// The interval in nanoseconds at which changed watermarks are written back to the disk.
 const WRITE_BACK_NS: u64 = 100_000_000;
 
-/// The storage in which a log keeps its marks.
+/// The storage in which a log keeps its watermarks.
 pub trait MarkStore: Send {
     /// Returns all bytes that this or an earlier process stored.
     fn load(&mut self) -> Vec<u8>;
@@ -42,23 +42,23 @@ pub trait MarkStore: Send {
     /// Starts to write the stored bytes to the disk, without waiting.
     fn write_back(&mut self);
 
-    /// Returns the machine's boot id. Settled marks cannot be lost as long as the boot id stays the
-    /// same.
+    /// Returns the machine's boot id. Settled watermarks cannot be lost as long as the boot id
+    /// stays the same.
     fn epoch(&self) -> u128;
 
     /// Returns the creation time for a new log. A later log on this machine must get a greater
     /// value, although `now_ns` may start again at a reboot.
     fn birth(&self, now_ns: u64) -> u64;
 
-    /// Returns whether the marks are the original file. If they are a copy, the log next to them
-    /// may be outdated.
+    /// Returns whether the watermarks are the original file. If they are a copy, the log next to
+    /// them may be outdated.
     fn is_original(&self) -> bool;
 
-    /// Declares a copy of the marks to be the original.
+    /// Declares a copy of the watermarks to be the original.
     fn adopt(&mut self);
 }
 
-/// The mark that records how far a log was durable.
+/// The watermark that records how far a log was durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LogMark {
     pub(crate) birth: u64,
@@ -68,7 +68,8 @@ pub(crate) struct LogMark {
     pub(crate) next_lsn: u64,
     /// The counts, by kind, of all records before `next_lsn`.
     pub(crate) tally: Tally,
-    /// True if the process that stored the mark knew that the log held all acknowledged records.
+    /// True if the process that stored the watermark knew that the log held all acknowledged
+    /// records.
     pub(crate) is_settled: bool,
     /// True if this or any earlier process knew that the log held all acknowledged records.
     pub(crate) was_settled: bool,
@@ -100,8 +101,8 @@ pub enum GroupLoss {
     /// The group has lost nothing.
     #[default]
     Nothing,
-    /// The group has lost entries. The mark's last index and term are those of the log's end before
-    /// the loss.
+    /// The group has lost entries. The watermark's last index and term are those of the log's end
+    /// before the loss.
     EntriesUptoLast,
     /// The group has lost entries, and the previous end of its log is unknown.
     Entries,
@@ -132,31 +133,32 @@ pub struct PeerMark {
 /// The degree of certainty that the log still holds all records that were acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Trust {
-    /// The log holds all acknowledged records, or reports which it lacks. The marks covered every
-    /// acknowledgement until the previous process ended, and that process had the same certainty.
+    /// The log holds all acknowledged records, or reports which it lacks. The watermarks covered
+    /// every acknowledgement until the previous process ended, and that process had the same
+    /// certainty.
     Proven,
-    /// The log is probably complete, but the marks cannot prove it. For example, they may be
+    /// The log is probably complete, but the watermarks cannot prove it. For example, they may be
     /// slightly older than the last acknowledgements.
     #[default]
     Likely,
-    /// The log and its marks are copies, so they may be arbitrarily older than the last
+    /// The log and its watermarks are copies, so they may be arbitrarily older than the last
     /// acknowledgements.
     Copied,
     /// There is no log yet.
     New,
 }
 
-/// The marks of one log.
+/// The watermarks of one log.
 #[derive(Default)]
 pub(crate) struct Marks {
     store: Option<Box<dyn MarkStore>>,
-    /// The content of the marks file when the log was opened.
+    /// The content of the watermark file when the log was opened.
     found: Vec<u8>,
     birth: u64,
     incarnation: u32,
     epoch: u128,
     groups: usize,
-    /// The copy of the log's mark that is overwritten next. The two copies alternate.
+    /// The copy of the log's watermark that is overwritten next. The two copies alternate.
     turn: usize,
     /// True if the log is known to hold all acknowledged records.
     is_settled: bool,
@@ -190,8 +192,8 @@ impl Marks {
         marks
     }
 
-    /// Returns the newest valid log mark in the file. It may belong to another log than the one in
-    /// the folder.
+    /// Returns the newest valid log watermark in the file. It may belong to another log than the
+    /// one in the folder.
     pub(crate) fn log(&self) -> Option<LogMark> {
         let at = |nth: usize| checked::<WireLog>(&self.found, LOG_AT + nth * MARK_BYTES);
         let newest = [at(0), at(1)]
@@ -223,19 +225,19 @@ impl Marks {
         (self.store.as_ref()).map_or(now_ns, |store| store.birth(now_ns))
     }
 
-    /// Returns whether the mark covers all acknowledgements. That is certain if the machine has not
-    /// restarted since and the marks are not a copy.
+    /// Returns whether the watermark covers all acknowledgements. That is certain if the machine
+    /// has not restarted since and the watermarks are not a copy.
     pub(crate) fn saw_all(&self, mark: &LogMark) -> bool {
         mark.epoch == self.epoch && self.epoch != 0 && self.is_original()
     }
 
-    /// Returns whether the marks are the original file and not a copy.
+    /// Returns whether the watermarks are the original file and not a copy.
     pub(crate) fn is_original(&self) -> bool {
         self.store.as_ref().is_none_or(|store| store.is_original())
     }
 
-    /// Starts to store marks for this incarnation. `is_settled` is true if the log is known to hold
-    /// all acknowledged records.
+    /// Starts to store watermarks for this incarnation. `is_settled` is true if the log is known to
+    /// hold all acknowledged records.
     pub(crate) fn begin(&mut self, birth: u64, incarnation: u32, is_settled: bool) {
         (self.birth, self.incarnation) = (birth, incarnation);
         self.is_settled = is_settled;
@@ -275,7 +277,7 @@ impl Marks {
         self.is_dirty = true;
     }
 
-    /// Reserves space for the marks of this many groups.
+    /// Reserves space for the watermarks of this many groups.
     pub(crate) fn reserve_groups(&mut self, groups: usize) {
         let bytes = GROUPS_AT + groups * MARK_BYTES;
         let has_room = |store: &mut Box<dyn MarkStore>| store.reserve(bytes);
@@ -285,8 +287,8 @@ impl Marks {
         };
     }
 
-    /// Returns the group mark that was found at index `place`, if it belongs to this group and this
-    /// log.
+    /// Returns the group watermark that was found at index `place`, if it belongs to this group and
+    /// this log.
     pub(crate) fn group(&self, place: usize, group: u64) -> Option<GroupMark> {
         let wire: WireGroup = checked(&self.found, GROUPS_AT + place * MARK_BYTES)?;
         let is_it = wire.group.get() == group && wire.birth.get() == self.birth;
@@ -358,7 +360,7 @@ impl Marks {
         self.is_dirty = true;
     }
 
-    /// Makes all stored marks survive a crash of this process.
+    /// Makes all stored watermarks survive a crash of this process.
     #[inline]
     pub(crate) fn settle(&mut self) {
         if let Some(store) = self.store.as_mut().filter(|_| self.is_dirty) {
@@ -366,7 +368,7 @@ impl Marks {
         }
     }
 
-    /// Starts a write-back if marks have changed and the interval has passed.
+    /// Starts a write-back if watermarks have changed and the interval has passed.
     #[inline]
     pub(crate) fn write_back(&mut self, now_ns: u64) {
         let is_due = self.is_dirty && now_ns.saturating_sub(self.written_back_at) >= WRITE_BACK_NS;
@@ -376,8 +378,8 @@ impl Marks {
         }
     }
 
-    /// Records that the log holds all acknowledged records, and declares copied marks to be the
-    /// original.
+    /// Records that the log holds all acknowledged records, and declares copied watermarks to be
+    /// the original.
     pub(crate) fn adopt(&mut self) {
         (self.is_settled, self.was_settled) = (true, true);
         if let Some(store) = self.store.as_mut().filter(|store| !store.is_original()) {

@@ -6,7 +6,7 @@
 //!
 //! | evidence that the block was durable | meaning | action |
 //! |---|---|---|
-//! | in a later block or segment, or in the marks | damage | report it and continue after it |
+//! | in a later block or segment, or in the watermarks | damage | report it and continue after it |
 //! | none | a torn write that was never acknowledged | truncate the log there |
 //!
 //! - Every returned record had reached the disk completely. Records are returned in the order of
@@ -88,8 +88,8 @@ pub enum Lost {
         /// group.
         turns: bool,
     },
-    /// The end of the log is missing, which only the marks reveal. If the marks covered every
-    /// acknowledgement, [`crate::Wal::marked`] returns the state that each group had reached.
+    /// The end of the log is missing, which only the watermarks reveal. If the watermarks covered
+    /// every acknowledgement, [`crate::Wal::marked`] returns the state that each group had reached.
     End,
 }
 
@@ -152,7 +152,7 @@ pub struct Opening {
     pub incarnation: u32,
     /// The degree of certainty that the log still holds all acknowledged records.
     pub trust: Trust,
-    /// True if the marks covered every acknowledgement until the previous process ended.
+    /// True if the watermarks covered every acknowledgement until the previous process ended.
     pub is_marked: bool,
 }
 
@@ -189,7 +189,7 @@ pub(crate) fn recover<D: Source>(
     let mut window = Window::new(device);
     let survey = survey::survey(&mut window, &slots, options, mark.is_some())?;
     let life = (survey.life).unwrap_or_else(|| new_life(options, now_ns, marks));
-    // If the marks belong to a different log, the records that it acknowledged are lost.
+    // If the watermarks belong to a different log, the records that it acknowledged are lost.
     let is_exchanged = mark.is_some_and(|mark| mark.birth != life.birth);
     let mark = mark.filter(|_| !is_exchanged);
     let mut walk = Walk {
@@ -249,7 +249,7 @@ pub(crate) fn recover<D: Source>(
 }
 
 /// Returns the identity and creation time for a log without segments. A log that lost all its
-/// segments keeps the creation time in its marks, so that it is not mistaken for a new log.
+/// segments keeps the creation time in its watermarks, so that it is not mistaken for a new log.
 fn new_life(options: &Options, now_ns: u64, marks: &Marks) -> Life {
     let mark = marks.log();
     Life {
@@ -259,8 +259,8 @@ fn new_life(options: &Options, now_ns: u64, marks: &Marks) -> Life {
 }
 
 impl<D: Source> Walk<'_, D> {
-    /// Distrusts marks that are older than the newest incarnation, because a version that keeps no
-    /// marks may have continued the log.
+    /// Distrusts watermarks that are older than the newest incarnation, because a version that
+    /// keeps no watermarks may have continued the log.
     fn doubt_earlier_marks(&mut self) {
         let newest = self.origins.newest();
         self.has_seen_all &= self.mark.is_some_and(|mark| mark.incarnation >= newest);
@@ -275,7 +275,8 @@ impl<D: Source> Walk<'_, D> {
         self.opening.bytes_read = self.window.bytes_read;
     }
 
-    /// Returns an incarnation number that is higher than all numbers in the log and in its marks.
+    /// Returns an incarnation number that is higher than all numbers in the log and in its
+    /// watermarks.
     fn next_incarnation(&self) -> u32 {
         let marked = self.mark.map_or(0, |mark| mark.incarnation);
         self.origins.newest().max(marked) + 1

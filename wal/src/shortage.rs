@@ -1,4 +1,4 @@
-//! Shortages: errors of file operations that come from the limits or rights of the process.
+//! Shortages: errors of file operations that come from the limits or permissions of the process.
 //!
 //! A shortage says nothing about the file or the disk. Callers must never treat it as damage.
 

@@ -111,7 +111,7 @@ impl<D: Device> Wal<D> {
     /// and with its payload verified. The log accepts appends when this returns.
     ///
     /// An entry supersedes all earlier entries of its group that have the same or a higher index.
-    /// An entry that is marked `restart` drops all earlier entries of its group.
+    /// An entry with the flag `restart` drops all earlier entries of its group.
     ///
     /// # Errors
     /// Fails if the disk fails, if the device holds another log, or if a data key is missing.
@@ -941,20 +941,20 @@ impl<D: Device> Wal<D> {
         self.life.birth
     }
 
-    /// Reserves space in the marks file for this many groups.
+    /// Reserves space in the watermark file for this many groups.
     pub fn reserve_marks(&mut self, groups: usize) {
         self.marks.reserve_groups(groups);
     }
 
-    /// Returns the mark that was found for a group when the log was opened. `place` is the group's
-    /// index in the marks file.
+    /// Returns the watermark that was found for a group when the log was opened. `place` is the
+    /// group's index in the watermark file.
     #[must_use]
     pub fn marked(&self, place: usize, group: u64) -> Option<GroupMark> {
         self.marks.group(place, group)
     }
 
-    /// Returns what other nodes had reported about their logs, as found in the marks when this log
-    /// was opened.
+    /// Returns what other nodes had reported about their logs, as found in the watermarks when this
+    /// log was opened.
     pub fn marked_peers(&self) -> impl Iterator<Item = PeerMark> + '_ {
         self.marks.peers()
     }
@@ -966,33 +966,33 @@ impl<D: Device> Wal<D> {
         self.marks.was_settled()
     }
 
-    /// Frees the copy of the marks that was loaded at opening. Call it after reading them.
+    /// Frees the copy of the watermarks that was loaded at opening. Call it after reading them.
     pub fn forget_marks(&mut self) {
         self.marks.forget_found();
     }
 
-    /// Stores the state that a group must not forget, at index `place` of the marks file. Call
+    /// Stores the state that a group must not forget, at index `place` of the watermark file. Call
     /// [`Wal::settle_marks`] before anything is acknowledged.
     #[inline]
     pub fn mark(&mut self, place: usize, mark: &GroupMark) {
         self.marks.put_group(place, mark);
     }
 
-    /// Stores what another node reports about its log. `place` is that node's index in the marks
-    /// file.
+    /// Stores what another node reports about its log. `place` is that node's index in the
+    /// watermark file.
     pub fn mark_peer(&mut self, place: usize, mark: &PeerMark) {
         self.marks.put_peer(place, mark);
     }
 
-    /// Makes the stored marks survive a crash of this process. They survive a power failure only a
-    /// little later.
+    /// Makes the stored watermarks survive a crash of this process. They survive a power failure
+    /// only a little later.
     #[inline]
     pub fn settle_marks(&mut self) {
         self.marks.settle();
     }
 
     /// Records that the log holds all acknowledged records, so that the next start need not check
-    /// this with the peers. If the log and its marks are copies, they count as the originals
+    /// this with the peers. If the log and its watermarks are copies, they count as the originals
     /// afterwards.
     pub fn adopt_marks(&mut self) {
         self.marks.adopt();

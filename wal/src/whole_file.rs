@@ -11,14 +11,14 @@ use std::path::Path;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{Mode, OFlags};
 
-/// The seconds for which a pipe or a device may be silent.
+/// The seconds for which a pipe or a device may deliver no data.
 const SILENCE_SECONDS_MAX: i64 = 10;
 
 /// Returns the content of a file that has at most `bytes_max` bytes.
 ///
 /// # Errors
-/// Returns the system's error, `FileTooLarge`, or `TimedOut` for a pipe or a device that is silent
-/// for ten seconds.
+/// Returns the system's error, `FileTooLarge`, or `TimedOut` for a pipe or a device that delivers
+/// no data for ten seconds.
 pub fn read(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     read_patiently(&open(path)?, bytes_max, Some(SILENCE_SECONDS_MAX))
 }

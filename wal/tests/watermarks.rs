@@ -1,5 +1,5 @@
-//! Tests that the marks reveal the loss when a log's end was erased or the log was restored from a
-//! copy.
+//! Tests that the watermarks reveal the loss when a log's end was erased or the log was restored
+//! from a copy.
 
 use wal::device::memory::MemoryDisk;
 use wal::marks::{GroupLoss, GroupMark, Trust};
@@ -98,7 +98,8 @@ fn after_a_loss_of_power_as_much_is_missed_as_the_marks_had_on_the_disk() {
     disk.lose_power();
     let end = filled(&disk, 0).next_multiple_of(4096);
     let whole = disk.image();
-    // The marks on the disk cover only four entries, so the loss of later ones cannot be detected.
+    // The watermarks on the disk cover only four entries, so the loss of later ones cannot be
+    // detected.
     erase(&disk, 0, end - 4096);
     assert_eq!(open(&disk).report.damage, []);
     let disk = MemoryDisk::from_image(SEGMENT_BYTES, whole);
@@ -193,8 +194,8 @@ fn groups_are_marked_and_found_again_on_a_real_disk() {
     assert_eq!(open(&copy).report.trust, expected);
 }
 
-/// The first released version continues a log without updating its marks, so stale marks must not
-/// count as proof.
+/// The first released version continues a log without updating its watermarks, so stale watermarks
+/// must not count as proof.
 #[test]
 fn marks_of_an_earlier_start_prove_nothing() {
     let disk = FileDisk::new();

@@ -1,6 +1,6 @@
-//! Chores: the periodic maintenance of a group's objects, which its leader runs.
+//! Store maintenance, which a group's leader runs periodically on the group's objects.
 //!
-//! Chores remove expired segments from the manifest, merge small segments (compaction) and delete
+//! It removes expired segments from the manifest, merges small segments (compaction) and deletes
 //! unreferenced objects (garbage collection).
 //!
 //! ```text
@@ -9,7 +9,7 @@
 //! sweep:  delete the unreferenced objects that are older than the grace period
 //! ```
 //!
-//! - Chores run for one group and one job at a time, and for each group at most once per interval.
+//! - It runs for one group and one job at a time, and for each group at most once per interval.
 //! - An object is deleted only after a manifest edit has released it.
 //! - After a crash at any step, the next leader starts again. Nothing is lost, because the inputs
 //!   of a merge are deleted only after the manifest references the merged segment.
@@ -40,11 +40,11 @@ use crate::workflow::{Context, Scope, Workflow};
 /// be merged.
 pub type Merge = Box<dyn Fn(&[Bytes]) -> Option<Vec<u8>> + Send>;
 
-/// The settings for chores.
+/// The settings of store maintenance.
 pub struct Plan {
     /// Minimum age in seconds of an unreferenced object that is deleted.
     pub grace: u64,
-    /// Minimum seconds between two runs of one group's chores.
+    /// Minimum seconds between two runs for one group.
     pub every: u64,
     /// The maximum size in bytes of a merged file. 0 disables merging.
     pub merge_bytes: u64,
@@ -65,7 +65,7 @@ impl Plan {
     }
 }
 
-/// The counters of chores since the process started.
+/// The counters of store maintenance since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ChoreCounts {
     /// The number of runs that completed. Each run serves one group.
@@ -113,12 +113,12 @@ impl ChoreState {
 /// The workflow of one group, and the slot through which it borrows the state.
 type Run = (Workflow<Result<(), JobError>>, Shared<ChoreState>);
 
-/// The scheduler of the chores of all groups. There is one per store.
+/// The scheduler of store maintenance for all groups. There is one per store.
 pub struct Chores {
     state: ChoreState,
     waiting: VecDeque<u64>,
-    /// The second at which each group's chores were last queued. When the map is full, the groups
-    /// that are due again are removed.
+    /// The second at which each group was last queued. When the map is full, the groups that are
+    /// due again are removed.
     last: BTreeMap<u64, u64>,
     running: Option<Run>,
     paced_max: usize,
@@ -137,11 +137,10 @@ impl Chores {
         }
     }
 
-    /// Queues a group's chores if they are due. The group's leader may call this as often as it
-    /// likes.
+    /// Queues a group's maintenance if it is due. The leader may call this as often as it likes.
     pub fn tend(&mut self, group: u64, second: u64) {
         let (last, every) = (self.last.get(&group), self.state.plan.every);
-        // A clock that has gone back must not suspend the chores.
+        // A clock that has gone back must not suspend the maintenance.
         let is_due = last.is_none_or(|last| second.abs_diff(*last) >= every);
         if !is_due || self.waiting.len() >= CHORES_MAX {
             return;
@@ -199,14 +198,14 @@ impl Chores {
         Some((workflow, shared))
     }
 
-    /// Takes the result of a job of the tier, if that job belongs to the chores.
+    /// Takes the result of a job of the tier, if that job belongs to store maintenance.
     pub(crate) fn deliver(&self, ending: Ending) {
         if let Some((workflow, _)) = &self.running {
             workflow.deliver(ending);
         }
     }
 
-    /// Returns whether no chores are running or queued.
+    /// Returns whether no maintenance is running or queued.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.running.is_none() && self.waiting.is_empty()
@@ -219,7 +218,7 @@ impl Chores {
     }
 }
 
-/// The workflow of one run of a group's chores.
+/// The workflow of one run of a group's store maintenance.
 struct GroupChores {
     scope: Scope,
     state: Shared<ChoreState>,

@@ -111,7 +111,7 @@ impl FileKeeper {
     /// that is incomplete or not yet durable. A pipe can be read only once, so share the result.
     ///
     /// # Errors
-    /// Fails if the file cannot be read, is a silent pipe, or is not a valid key file.
+    /// Fails if the file cannot be read, is a pipe that times out, or is not a valid key file.
     pub fn open(path: &Path) -> Result<Self, KeyError> {
         let bytes = wal::whole_file::read_locked(path, Self::FILE_BYTES_MAX);
         Self::decode(bytes.map_err(|error| KeyError::File(error.to_string()))?)

@@ -18,7 +18,7 @@ const GROUP: &str = "{group}";
 pub enum Kind {
     /// The number of the cluster that the store belongs to.
     Owner,
-    /// The history that the store holds, and the store's own number.
+    /// The timeline that the store holds, and the store's own number.
     Identity,
     /// An empty object that tests whether a bucket honours conditional puts.
     CreatedOnce,
@@ -36,13 +36,13 @@ pub enum Kind {
     Root,
     /// A leaf or a branch of a manifest.
     Page,
-    /// The statement that a time can be restored.
+    /// A restore point, which states that all groups can be restored to one time.
     Moment,
     /// An empty object that names a span of the ledger's time which no node saw pass.
     Leap,
     /// The table of the blocks of a snapshot and its chapters.
     State,
-    /// A block of a snapshot.
+    /// A block of a stored snapshot.
     Block,
     /// A block of a chapter.
     Chapter,
@@ -66,7 +66,7 @@ pub enum Content {
 pub enum Lock {
     /// It has none, because a restore can do without it.
     None,
-    /// It is locked when it is stored, and again while a kept time needs it.
+    /// It is locked when it is stored, and again while a retained restore point needs it.
     WhileKept,
     /// It is locked for longer than every other object, because any of them may need it.
     Longest,
@@ -80,9 +80,9 @@ pub enum Deleter {
     Nobody,
     /// The node that wrote it deletes it at once, or else retention does.
     Writer,
-    /// The sweep of the group's leader deletes it once the manifest has given it up.
+    /// The sweep of the group's leader deletes it once the manifest has released it.
     Sweep,
-    /// Retention deletes it once no kept time needs it.
+    /// Retention deletes it once no retained restore point needs it.
     Retention,
 }
 
@@ -185,7 +185,7 @@ impl Kind {
         Self::split(name).map(|(kind, _)| kind)
     }
 
-    /// Returns the kind of an object, and the part of its name that is the kind's place.
+    /// Returns the kind of an object, and the part of its name that is the kind's directory.
     pub(crate) fn split(name: &str) -> Option<(Self, &str)> {
         TABLE.iter().find_map(|row| {
             let rest = match row.place.split_once(GROUP) {

@@ -49,11 +49,11 @@ pub const REFUSALS_MAX: usize = 256;
 /// The maximum number of lookups that are in progress or whose results have not been collected.
 pub const LOOKUPS_MAX: usize = 32;
 
-/// The maximum number of groups that are queued for their chores.
+/// The maximum number of groups that are queued for store maintenance.
 pub const CHORES_MAX: usize = 4_096;
 
-/// The maximum number of groups for which the time of the last chores is remembered. It equals the
-/// most groups that a node can have.
+/// The maximum number of groups for which the time of the last maintenance is remembered. It equals
+/// the most groups that a node can have.
 pub const PACED_MAX: usize = 1 << 20;
 
 /// The maximum number of unfinished multipart uploads that are remembered.
@@ -65,8 +65,9 @@ pub const MERGE_MIN: usize = 8;
 /// The maximum number of small adjacent segments in one merge.
 pub const MERGE_MAX: usize = 64;
 
-/// The maximum number of merges in one run of a group's chores, after which other groups get their
-/// turn. That is enough for an hour of segments that are uploaded every two seconds, at any size.
+/// The maximum number of merges in one run of a group's maintenance, after which other groups get
+/// their turn. That is enough for an hour of segments that are uploaded every two seconds, at any
+/// size.
 pub(crate) const MERGES_PER_RUN: u32 = 256;
 
 /// The maximum difference, in seconds, between the retention ends of segments that are merged.

@@ -1,5 +1,5 @@
 //! Lookups, which find and download the stored segment that holds an entry, for readers of a
-//! group's history.
+//! group's archived log.
 //!
 //! ```text
 //! search the cached manifest -> on a miss, read the newest -> get the segment from cache or store

@@ -118,7 +118,7 @@ pub struct Manifest {
     swept_upto: u64,
 }
 
-/// Manifests are equal if they list the same, however they were read.
+/// Manifests are equal if they list the same segments, however they were read.
 impl PartialEq for Manifest {
     fn eq(&self, other: &Self) -> bool {
         (self.group, self.number, self.swept_upto) == (other.group, other.number, other.swept_upto)
@@ -242,7 +242,7 @@ impl Manifest {
     }
 
     /// Returns whether the manifest references the object with this name. If only a page that was
-    /// not read could tell, the object counts as referenced.
+    /// not read could decide that, the object counts as referenced.
     #[must_use]
     pub fn names_object(&self, object: &str) -> bool {
         name::range_of(self.group, object).is_some_and(|(first, _)| {
@@ -445,7 +445,7 @@ impl Manifest {
 pub struct Edit {
     /// The group whose manifest is changed.
     pub group: u64,
-    /// The position of the edit in the manifest's history, counted from 1.
+    /// The sequence number of the edit, counted from 1.
     pub number: u64,
     /// The first indexes of the segments that are removed.
     pub gone: Vec<u64>,

@@ -110,7 +110,7 @@ pub struct Offloads<S> {
     /// For each group, the index up to which the stored log is known to be the caller's own.
     trusted: BTreeMap<u64, u64>,
     ended: VecDeque<Ending>,
-    /// Finished jobs of the tier that belong to other users, such as lookups and chores.
+    /// Finished jobs of the tier that belong to other users, such as lookups and maintenance.
     others: VecDeque<crate::tier::Ending>,
 }
 
@@ -172,8 +172,8 @@ impl<S: ObjectStore> Offloads<S> {
     }
 
     /// Declares that the group's stored log is the caller's own as far as the index `last`. The
-    /// caller's uploads advance that index. From now on an upload replaces no other segment, and
-    /// fails with [`ManifestError::Overlap`] if somebody else has stored later entries.
+    /// caller's uploads advance that index. After this call an upload replaces no other segment,
+    /// and fails with [`ManifestError::Overlap`] if somebody else has stored later entries.
     pub fn trust_upto(&mut self, group: u64, last: u64) {
         self.trusted.insert(group, last);
     }

@@ -65,7 +65,7 @@ pub struct Prefetch {
 }
 
 impl Prefetch {
-    /// Creates a predictor without any history.
+    /// Creates a predictor that has recorded no reads.
     #[must_use]
     pub fn new() -> Self {
         Self::default()

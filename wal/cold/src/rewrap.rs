@@ -213,8 +213,8 @@ fn each_key(perform: Perform<'_>, visit: Visit<'_>) -> Result<Objects, StoreErro
 const UNKNOWN: &str = "this version knows no such kind of object; use the version that the nodes \
                        run, or move the object out of the store if they did not write it";
 
-/// Counts an object that has an envelope, and visits its key. Returns the reason why that key cannot
-/// be had, if there is one.
+/// Counts an object that has an envelope, and visits its key. Returns the reason why that key is
+/// unavailable, if there is one.
 fn open_object(
     perform: Perform<'_>,
     name: &str,

@@ -1,5 +1,5 @@
-//! The scheduler of a node's work with its object store, which runs uploads, lookups and chores on
-//! one shared tier.
+//! The scheduler of a node's work with its object store, which runs uploads, lookups and store
+//! maintenance on one shared tier.
 //!
 //! The scheduler never blocks. Its caller provides the time, a work budget and random numbers, and
 //! sleeps between calls.
@@ -24,7 +24,7 @@ pub struct SchedulerCounts {
     pub guessed: Guessed,
     /// Bytes in the cache.
     pub cached_bytes: u64,
-    /// The counters of chores.
+    /// The counters of store maintenance.
     pub chores: ChoreCounts,
     /// The number of abandoned multipart uploads that were aborted.
     pub uploads_given_up: u64,
@@ -38,8 +38,8 @@ pub struct Scheduler<S> {
 }
 
 impl<S: ObjectStore> Scheduler<S> {
-    /// Creates a scheduler with a cache of `cache_bytes` and with `plan` for the chores. The plan's
-    /// grace period also applies to unfinished multipart uploads.
+    /// Creates a scheduler with a cache of `cache_bytes` and with `plan` for store maintenance. The
+    /// plan's grace period also applies to unfinished multipart uploads.
     #[must_use]
     pub fn new(offloads: Offloads<S>, cache_bytes: u64, plan: Plan) -> Self {
         Self {
@@ -68,7 +68,7 @@ impl<S: ObjectStore> Scheduler<S> {
         self.lookups.ask(question)
     }
 
-    /// Queues a group's chores if they are due. See [`Chores::tend`].
+    /// Queues a group's store maintenance if it is due. See [`Chores::tend`].
     pub fn tend(&mut self, group: u64, second: u64) {
         self.chores.tend(group, second);
     }
@@ -78,13 +78,13 @@ impl<S: ObjectStore> Scheduler<S> {
         self.chores.limit_expiry(group, upto);
     }
 
-    /// Advances all uploads, lookups and chores. The arguments are those of [`Offloads::turn`].
+    /// Advances all uploads, lookups and maintenance. The arguments are as for [`Offloads::turn`].
     pub fn turn(&mut self, now_ns: u64, second: u64, budget: usize, dice: &mut dyn FnMut() -> u64) {
         self.lookups.advance(&mut self.offloads, second);
         self.chores.advance(&mut self.offloads, second);
         self.offloads.turn(now_ns, second, budget, dice);
         while let Some(ending) = self.offloads.next_other() {
-            // A job that nobody claims belongs to an operation that has failed in the meantime.
+            // A job that nobody waits for belongs to an operation that has failed in the meantime.
             if let Some(ending) = self.lookups.deliver(ending) {
                 self.chores.deliver(ending);
             }

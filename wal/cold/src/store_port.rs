@@ -1,4 +1,4 @@
-//! The port through which a procedure sends its requests to the store, and the one place that
+//! The port through which a procedure sends its requests to the store, and the only code that
 //! retries them.
 //!
 //! The procedure's owner delivers the store's results with [`StorePort::answer`], runs the

@@ -277,7 +277,7 @@ impl<S: ObjectStore> Tier<S> {
     }
 
     /// Returns the port through which the owner's own procedures use the store. [`Self::turn`]
-    /// delivers their answers. The owner then polls them, and calls [`Self::submit_shared`].
+    /// delivers their results. The owner then polls them, and calls [`Self::submit_shared`].
     #[doc(hidden)]
     pub fn shared_port(&mut self) -> &StorePort {
         self.shared
@@ -309,7 +309,7 @@ impl<S: ObjectStore> Tier<S> {
         self.jobs.is_idle()
     }
 
-    /// Returns whether a job can continue without an answer from the store, so that the owner should
+    /// Returns whether a job can continue without a result from the store, so that the owner should
     /// call `turn` again at once.
     #[must_use]
     pub fn is_ready(&self) -> bool {

@@ -23,7 +23,7 @@ use crate::unfinished::Unfinished;
 /// The maximum number of manifests that are cached to save reads.
 const KNOWN_MAX: usize = 1_024;
 
-/// The knowledge of a store that all its workflows share.
+/// The state that all workflows of a store share.
 #[derive(Default)]
 pub(crate) struct Knowledge {
     /// The cached manifests, by group.

@@ -462,7 +462,7 @@ fn leaves_that_merges_have_shrunk_are_joined() {
     assert_eq!(around.holding(25), Some(&line(25, 32)));
 }
 
-/// Three nodes upload and run chores at once on a faulty store, and are killed at any step.
+/// Three nodes upload and run maintenance at once on a faulty store, and are killed at any step.
 #[test]
 fn racing_writers_share_one_tree_and_lose_nothing() {
     let faults = Faults {

@@ -149,8 +149,9 @@ fn add(sum: &mut SchedulerCounts, scheduler: &mut Scheduler<Shared>) {
     chores.swept.deleted += one.swept.deleted;
 }
 
-/// Two nodes alternate as leader, are killed at random, and both run chores. Every entry that has a
-/// receipt must be in the store for the whole retention, counted from when it was first offered.
+/// Two nodes alternate as leader, are killed at random, and both run maintenance. Every entry that
+/// has a receipt must be in the store for the whole retention, counted from when it was first
+/// offered.
 #[test]
 fn chores_of_several_nodes_killed_at_any_step_lose_nothing() {
     let mut sum = SchedulerCounts::default();
@@ -223,7 +224,7 @@ fn chores_of_several_nodes_killed_at_any_step_lose_nothing() {
     assert!(chores.swept.deleted > 400, "{chores:?}");
 }
 
-/// Chores must reach the same result if they are interrupted after any step and started again.
+/// Maintenance must reach the same result if it is interrupted after any step and started again.
 #[test]
 fn chores_cut_short_after_any_number_of_turns_end_the_same() {
     let run = |cut: Option<u64>| {
@@ -328,7 +329,7 @@ fn an_object_that_is_gone_after_its_manifest_was_read_is_looked_for_anew() {
     let mut reader = world.scheduler();
     let answer = world.lookup(&mut reader, 1, &mut random);
     assert!(matches!(answer, Ok(Answer::Here(segment, _)) if segment.last == 5));
-    // The chores merge all eight segments and delete their objects.
+    // Store maintenance merges all eight segments and deletes their objects.
     for _ in 0..3 {
         world.pass(GRACE + 1);
         scheduler.tend(GROUP, world.second);

@@ -354,7 +354,7 @@ fn an_object_in_parts_is_as_old_as_its_upload() {
     );
 }
 
-/// The range of the read is far larger than the object, as it is for every moment.
+/// The range of the read is far larger than the object, as it is for every restore point.
 #[test]
 fn an_unanswered_read_is_given_up_as_early_as_any_request() {
     let server = Server::start();

@@ -156,7 +156,7 @@ fn an_upload_that_is_gone_on_with_after_the_grace_is_not_deleted() {
         world.turn(&mut second, &mut random);
     }
     // The object exists, is not yet referenced, and looks older than the grace period. Another
-    // node, whose clock is correct, sweeps at this moment.
+    // node, whose clock is correct, sweeps at this instant.
     let mut sweeper = Driven::new(world.shared(), false, 2);
     let id = sweeper.tier.sweep(GROUP, world.second, GRACE);
     assert_eq!(swept(&mut sweeper, id.expect("idle")).deleted, 1);

@@ -127,7 +127,7 @@ fn a_writer_that_stood_still_for_long_does_not_write_beside_the_newest_manifest(
         .tier
         .publish(change, Manifest::empty(GROUP))
         .expect("idle");
-    // The slow writer finds that edit 1 is the newest, and pauses before it has claimed number 2.
+    // The slow writer finds that edit 1 is the newest, and pauses before it has taken number 2.
     for _ in 0..3 {
         slow.turn();
     }

@@ -1,4 +1,4 @@
-//! The places of an archive's retired files, which are spread over subfolders.
+//! The paths of an archive's retired files, which are spread over subfolders.
 //!
 //! ```text
 //! old/{group}/{number / 65,536 in hexadecimal}/{name}
@@ -48,7 +48,7 @@ pub fn folders(folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Moves a listed file among the retired ones. After a crash it is in one of the two places.
+/// Moves a listed file among the retired ones. After a crash it is in one of the two folders.
 pub(super) fn retire(folder: &Path, name: Name) -> io::Result<()> {
     let (from, to) = (folder.join(name.to_string()), path(folder, name));
     if let Some(part) = to.parent().filter(|part| !part.is_dir() && from.exists()) {

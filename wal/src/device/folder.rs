@@ -52,7 +52,7 @@ pub(crate) struct Folder {
     pub(crate) direct: bool,
     files: Vec<Option<Arc<File>>>,
     pub(crate) lock: Lock,
-    /// The storage for the marks, until the log takes it.
+    /// The storage for the watermarks, until the log takes it.
     marks: Option<Box<dyn MarkStore>>,
 }
 
@@ -88,7 +88,7 @@ impl Folder {
             folder.open_slot(slot)?;
         }
         folder.marks = match open_marks(path) {
-            // A log can work without its marks, but a temporary shortage must not make it lose
+            // A log can work without its watermarks, but a temporary shortage must not make it lose
             // them.
             Err(error) if Shortage::of_io(&error).is_some() => return Err(open(error)),
             opened => opened.ok(),
@@ -177,7 +177,8 @@ impl Folder {
         Ok(self.files[slot as usize].insert(Arc::new(file)))
     }
 
-    /// Takes the storage for the log's marks. Returns `None` if the marks file could not be opened.
+    /// Takes the storage for the log's watermarks. Returns `None` if the watermark file could not
+    /// be opened.
     pub(crate) fn marks(&mut self) -> Option<Box<dyn MarkStore>> {
         self.marks.take()
     }
@@ -257,7 +258,7 @@ impl Maker {
     }
 }
 
-/// Asks a copy-on-write file system (btrfs) to overwrite this file in place: its space is allocated
+/// Makes a copy-on-write file system (btrfs) overwrite this file in place: its space is allocated
 /// once, and blocks have their own checksums. Other file systems ignore the request.
 fn keep_in_place(file: &File) {
     #[cfg(target_os = "linux")]

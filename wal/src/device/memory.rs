@@ -150,13 +150,13 @@ struct Inner {
     marks: Marks,
 }
 
-/// The simulated marks file: its content in the page cache (`seen`) and on the disk.
+/// The simulated watermark file: its content in the page cache (`seen`) and on the disk.
 #[derive(Debug, Clone, Default)]
 struct Marks {
     seen: Vec<u8>,
     on_disk: Vec<u8>,
-    /// The number of log writes that were durable when the marks were last settled, for the cached
-    /// and for the on-disk content.
+    /// The number of log writes that were durable when the watermarks were last settled, for the
+    /// cached and for the on-disk content.
     seen_upto: u64,
     on_disk_upto: u64,
     power_losses: u32,
@@ -287,8 +287,8 @@ impl MemoryDisk {
         leave(&mut inner.slots, &pending, rule);
     }
 
-    /// Simulates a power failure for the marks: only those that were written back remain. Call it
-    /// together with [`MemoryDisk::crash`].
+    /// Simulates a power failure for the watermarks: only those that were written back remain. Call
+    /// it together with [`MemoryDisk::crash`].
     pub fn lose_power(&self) {
         let marks = &mut self.lock().marks;
         marks.power_losses += 1;
@@ -296,7 +296,7 @@ impl MemoryDisk {
         marks.seen_upto = marks.on_disk_upto;
     }
 
-    /// Returns the content of the marks file as the process sees it.
+    /// Returns the content of the watermark file as the process sees it.
     #[must_use]
     pub fn marks(&self) -> Vec<u8> {
         self.lock().marks.seen.clone()
@@ -435,8 +435,8 @@ impl MemoryDisk {
         older.last().map(|one| (one.slot, one.offset))
     }
 
-    /// Returns whether the marks cover the durable write at this offset, and whether they would
-    /// still cover it after a power failure.
+    /// Returns whether the watermarks cover the durable write at this offset, and whether they
+    /// would still cover it after a power failure.
     #[must_use]
     pub fn is_marked(&self, slot: u32, offset: u64) -> (bool, bool) {
         let inner = self.lock();
@@ -500,13 +500,14 @@ impl MemoryDisk {
         !inner.unreadable.is_empty() || !inner.stale.is_empty()
     }
 
-    /// Replaces all slots and clears the marks, as if the disk were swapped. No operation may be in
-    /// flight.
+    /// Replaces all slots and clears the watermarks, as if the disk were swapped. No operation may
+    /// be in flight.
     pub fn exchange(&self, slots: BTreeMap<u32, Vec<u8>>) {
         self.exchange_all(slots, Vec::new());
     }
 
-    /// Replaces all slots like `exchange`, and installs `marks` as a copy of another disk's marks.
+    /// Replaces all slots like `exchange`, and installs `marks` as a copy of another disk's
+    /// watermarks.
     pub fn exchange_all(&self, slots: BTreeMap<u32, Vec<u8>>, marks: Vec<u8>) {
         let mut inner = self.lock();
         inner.slots = sparse(&slots);
@@ -515,8 +516,9 @@ impl MemoryDisk {
         (inner.marks.seen, inner.marks.on_disk) = (marks.clone(), marks);
     }
 
-    /// Replaces all slots and marks by those of `earlier`, a result of [`MemoryDisk::after_crash`].
-    /// Unlike after `exchange_all`, the disk does not look like a copy.
+    /// Replaces all slots and watermarks by those of `earlier`, a result of
+    /// [`MemoryDisk::after_crash`]. Unlike after `exchange_all`, the disk does not look like a
+    /// copy.
     pub fn revert_to(&self, earlier: &Self) {
         self.exchange_all(earlier.image(), earlier.marks());
         let is_copy = earlier.lock().marks.is_copy;
@@ -788,14 +790,14 @@ impl MemoryDevice {
     }
 }
 
-/// The access of one `MemoryDevice` to the simulated marks file.
+/// The access of one `MemoryDevice` to the simulated watermark file.
 struct MemoryMarks {
     disk: MemoryDisk,
     life: u64,
 }
 
 impl MemoryMarks {
-    /// Applies a change to the marks, unless a crash or a newer device has ended this device.
+    /// Applies a change to the watermarks, unless a crash or a newer device has ended this device.
     fn change(&self, change: impl FnOnce(&mut Marks)) {
         let mut inner = self.disk.lock();
         if inner.life == self.life {

@@ -1,4 +1,5 @@
-//! Stores the marks of a log in a memory-mapped file, so that storing a mark needs no system call.
+//! Stores the watermarks of a log in a memory-mapped file, so that storing a watermark needs no
+//! system call.
 #![expect(
     unsafe_code,
     reason = "a mapping and the handing over of a range have no safe form"
@@ -36,7 +37,7 @@ enum Kept {
     Written(Vec<u8>, Vec<(usize, usize)>),
 }
 
-/// The marks of one log.
+/// The watermarks of one log.
 pub(crate) struct FolderMarks {
     file: File,
     kept: Kept,
@@ -69,7 +70,7 @@ fn epoch() -> u128 {
 }
 
 impl FolderMarks {
-    /// Opens or creates the marks file in a log's folder.
+    /// Opens or creates the watermark file in a log's folder.
     pub(crate) fn open(folder: &Path) -> io::Result<Self> {
         let file = File::options()
             .create(true)
@@ -109,7 +110,7 @@ impl FolderMarks {
         // SAFETY: the folder's lock keeps our other processes from the file; bytes changed by other
         // programs are checked before use. Only this process changes its length, and only upwards.
         let map = unsafe { MmapMut::map_mut(&self.file) }?;
-        // An unreadable page then reads as zeros, so its marks fail their checksums and are
+        // An unreadable page then reads as zeros, so its watermarks fail their checksums and are
         // ignored.
         mapping::guard_checked(&map);
         Ok(map)
@@ -173,7 +174,8 @@ impl MarkStore for FolderMarks {
     fn settle(&mut self) {
         if let Kept::Written(held, dirty) = &mut self.kept {
             for (from, until) in dirty.drain(..) {
-                // If a full disk refuses the write, the next opening manages without this mark.
+                // If a full disk refuses the write, the next opening manages without this
+                // watermark.
                 let _ = self.file.write_all_at(&held[from..until], from as u64);
             }
         }
@@ -192,7 +194,7 @@ impl MarkStore for FolderMarks {
     }
 
     fn birth(&self, now_ns: u64) -> u64 {
-        // The marks file is created together with the log, so its creation time is the log's.
+        // The watermark file is created together with the log, so its creation time is the log's.
         let metadata = self.file.metadata();
         let made = metadata.and_then(|found| found.created().or_else(|_| found.modified()));
         let since = made

@@ -6,7 +6,7 @@
 //!   passes on every fault that is not in one of our mappings.
 //! - The displaced handler may call or restore the one that it found, which is ours. So that this
 //!   does not lead back to it, ours has several entry points, one for each displaced handler.
-//! - A SIGBUS that somebody sends is no fault, and never ends the process on our account.
+//! - A SIGBUS that somebody sends is not a fault, and our handler never ends the process for it.
 //! - The kernel kills a thread that faults while it blocks SIGBUS, so each reader unblocks it.
 #![expect(unsafe_code, reason = "signal handlers have no safe form")]
 

@@ -1,16 +1,16 @@
-//! The layout of the marks file.
+//! The layout of the watermark file.
 //!
 //! | bytes | content |
 //! |---|---|
 //! | 0..64 | "QMRK", u32 version 1, and the file's inode number and creation time |
-//! | 64..192 | two copies of the log's mark, which are written alternately |
-//! | 4096..12288 | 128 marks of 64 bytes, with what other nodes reported about their logs |
-//! | 12288.. | one mark of 64 bytes for each group |
+//! | 64..192 | two copies of the log's watermark, which are written alternately |
+//! | 4096..12288 | 128 watermarks of 64 bytes, with what other nodes reported about their logs |
+//! | 12288.. | one watermark of 64 bytes for each group |
 
 use zerocopy::little_endian::{U16, U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// Bytes of every mark.
+/// Bytes of every watermark.
 pub(super) const MARK_BYTES: usize = 64;
 pub(super) const LOG_AT: usize = 64;
 pub(super) const PEERS_AT: usize = 4096;
@@ -63,8 +63,8 @@ const _: () = assert!(size_of::<WireLog>() == MARK_BYTES);
 const _: () = assert!(size_of::<WireGroup>() == MARK_BYTES);
 const _: () = assert!(size_of::<WirePeer>() == MARK_BYTES);
 
-/// Returns the checksum over a mark's bytes after the checksum field. A mark of all zeros does not
-/// pass.
+/// Returns the checksum over a watermark's bytes after the checksum field. A watermark of all zeros
+/// does not pass.
 fn crc_of(mark: &[u8]) -> u32 {
     crc32fast::hash(&mark[4..])
 }

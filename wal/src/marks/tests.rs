@@ -1,4 +1,4 @@
-//! Marks outlive the process that made them, and damaged ones are ignored.
+//! Watermarks outlive the process that made them, and damaged ones are ignored.
 
 use crate::device::Device;
 use crate::device::memory::MemoryDisk;

@@ -2,7 +2,7 @@
 //! free.
 //!
 //! - A file without a readable header is identified by its first valid block.
-//! - If two files claim the same segment, the file of the later incarnation wins, because the other
+//! - If two files hold the same segment, the file of the later incarnation wins, because the other
 //!   was discarded. Within one incarnation, the file with a valid header wins, because the other
 //!   holds a misdirected block.
 
@@ -84,8 +84,8 @@ pub(crate) struct Survey {
 
 /// Reads the beginning of every file.
 ///
-/// `is_known` is true if the marks prove that a log existed here. Unreadable files then count as a
-/// log that lost everything, and not as another program's data.
+/// `is_known` is true if the watermarks prove that a log existed here. Unreadable files then count
+/// as a log that lost everything, and not as another program's data.
 pub(crate) fn survey<D: Source>(
     window: &mut Window<'_, D>,
     slots: &[u32],

@@ -50,7 +50,7 @@ pub(crate) struct Walk<'a, D: Source> {
     pub(crate) live: u64,
     /// The files whose segments turned out to be unneeded.
     pub(crate) dropped: Vec<u32>,
-    /// The mark that records how far the log was durable, if there is one.
+    /// The watermark that records how far the log was durable, if there is one.
     pub(crate) mark: Option<LogMark>,
     /// True if nothing was acknowledged after `mark` was stored.
     pub(crate) has_seen_all: bool,
@@ -403,12 +403,12 @@ impl<D: Source> Walk<'_, D> {
         ahead
     }
 
-    /// Returns the last durable block according to the marks. Returns 0 if the marks prove that no
-    /// record is missing, or if they belong to an older incarnation.
+    /// Returns the last durable block according to the watermarks. Returns 0 if the watermarks
+    /// prove that no record is missing, or if they belong to an older incarnation.
     fn marked(&self) -> u64 {
         let newest = self.origins.newest();
-        // After a power failure, even a missing empty block matters, because unmarked records may
-        // have followed it.
+        // After a power failure, even a missing empty block matters, because records beyond the
+        // watermark may have followed it.
         let may_miss = |mark: &LogMark| mark.next_lsn > self.next_lsn || !self.has_seen_all;
         let knows_more = |mark: &LogMark| mark.incarnation >= newest && may_miss(mark);
         self.mark.filter(knows_more).map_or(0, |mark| mark.block)
@@ -705,7 +705,7 @@ impl<D: Source> Walk<'_, D> {
     /// free, or may have held the end of the log.
     pub(crate) fn judge_missing_files(&mut self, files: usize) {
         if self.has_seen_all && self.marked() < self.expected {
-            // The marks prove that the end of the log is intact.
+            // The watermarks prove that the end of the log is intact.
             return;
         }
         let is_segment = |damage: &&Damage| damage.kind == DamageKind::SegmentMissing;

@@ -1,4 +1,5 @@
-//! Fuzzes the parsers of moments, of states and of the names of the backup's objects.
+//! Fuzzes the parsers of restore points, of stored snapshots and of the names of the backup's
+//! objects.
 
 #![no_main]
 

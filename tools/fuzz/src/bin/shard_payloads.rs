@@ -1,4 +1,5 @@
-//! Fuzzes the parsers of payloads, such as packed rows, receipts and replies to history reads.
+//! Fuzzes the parsers of payloads, such as packed rows, receipts and replies to reads of the
+//! archived log.
 
 #![no_main]
 

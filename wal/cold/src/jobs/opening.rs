@@ -1,8 +1,8 @@
 //! Reads pages of a manifest for another job, and rebuilds those that are missing or damaged.
 //!
 //! - A page is used only if it has the hash that its link states.
-//! - Edits are never deleted, and a link says which edits added its segments. So a lost page costs
-//!   reads, and never a line.
+//! - Edits are never deleted, and a link says which edits added its segments. A lost page therefore
+//!   costs extra reads, but loses no segment.
 //! - A job that may write pages stores a lost page again, with the same bytes.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -28,7 +28,7 @@ pub(super) async fn read_whole(store: &StorePort, name: &str) -> Result<Option<B
     }
 }
 
-/// Reads an object until `check` accepts it, since damage may have happened on the way. Returns
+/// Reads an object until `check` accepts it, since the damage may have happened in transit. Returns
 /// `None` if the object is missing or stays damaged.
 pub(super) async fn read_checked<T>(
     store: &StorePort,
@@ -60,7 +60,7 @@ pub(super) enum OnDamage {
 #[derive(Debug)]
 enum Found {
     Page(Bytes),
-    /// All lines below a branch whose two objects are both lost.
+    /// The segments below a branch whose two copies are both lost.
     Lines(Vec<Stored>),
 }
 

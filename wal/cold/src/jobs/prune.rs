@@ -1,4 +1,4 @@
-//! The end of a sweep, which deletes the roots and pages that a manifest no longer needs.
+//! The last step of a sweep, which deletes the roots and pages that a manifest no longer needs.
 //!
 //! A page's name has the number of the edit for which it was written, and only that edit can bring
 //! it into the tree. So a page that is older than a checkpoint and is not in its tree is in no later

@@ -5,7 +5,7 @@
 //! again.
 //!
 //! - Edits are numbered without gaps and never deleted, so an exponential and then a binary search
-//!   finds the newest. No listing is needed, and a writer that was paused cannot claim a used
+//!   finds the newest. No listing is needed, and a writer that was paused cannot take a used
 //!   number.
 //! - Snapshots and pages only save reads. Each can be rebuilt from the edits.
 //! - The pages of a checkpoint are stored and read back before its edit is created. Every later
@@ -365,7 +365,7 @@ impl Publisher {
         }
         match Edit::decode_with_root(&self.read_edit(store, number).await?, group, number) {
             Ok((_, Some(hash))) => self.read_root(store, number, hash).await,
-            // A damaged edit is reported when its turn comes.
+            // A damaged edit is reported later, when it is applied.
             _ => Ok(None),
         }
     }
@@ -404,7 +404,7 @@ impl Publisher {
         if matches!(&self.change, Change::Put(put) if edit.swept.contains(&put.segment.object())) {
             return Err(self.failure(number, ManifestError::Swept));
         }
-        // Older roots are passed over, since a sweep may have deleted them.
+        // Older roots are skipped, since a sweep may have deleted them.
         let recent_root = root.filter(|_| self.newest - number < SNAPSHOT_EVERY);
         if let Some(hash) = recent_root
             && let Some(manifest) = self.read_root(store, number, hash).await?
@@ -420,7 +420,7 @@ impl Publisher {
             self.known.pass_checkpoint();
         }
         if recent_root.is_some() {
-            // The unreadable root has given up the small leaves, and a sweep will delete them.
+            // The unreadable root has dropped the small leaves, which a sweep will delete.
             let sizes = self.sizes.unwrap_or(PageSizes::USUAL);
             let small = |known: &Manifest| known.link_to_refill(sizes);
             self.opener.open(store, &mut self.known, small).await?;
@@ -506,8 +506,8 @@ impl Publisher {
             store.create(name.clone(), vec![bytes.clone()]).await?;
             let is_same = |stored: Bytes| (stored == bytes).then_some(());
             if read_checked(store, &name, is_same).await?.is_none() {
-                // Another attempt would meet the same damaged object, so the edit goes without a
-                // root. The pages of the next checkpoint have other names.
+                // Another attempt would meet the same damaged object, so the edit has no root. The
+                // pages of the next checkpoint have other names.
                 return Ok((next, None));
             }
         }

@@ -54,7 +54,7 @@ pub(crate) struct Marks {
 }
 
 impl Marks {
-    /// Returns the marks of a node that has not swept this group yet. The roving pass starts at a
+    /// Returns the cursors of a node that has not swept this group yet. The third pass starts at a
     /// position that the time selects, so that frequent restarts leave no part of the log out.
     fn first(manifest: &Manifest, now: u64) -> Self {
         let links = manifest.links();
@@ -85,7 +85,7 @@ struct Passes {
 }
 
 impl Passes {
-    /// Ends the current pass, and moves the marks. Returns the start of the next pass, if any.
+    /// Ends the current pass, and moves the cursors. Returns the start of the next pass, if any.
     fn end(&mut self, marks: &mut Marks, has_more: bool) -> Option<u64> {
         // A first pass that reaches the end has seen everything.
         let is_all = self.nth == 0 && !has_more;
@@ -136,7 +136,7 @@ impl Job for Sweep {
 
 /// The settings of a partial sweep.
 pub(crate) struct Partial {
-    /// The marks that the previous sweep has left. This sweep moves them, even if it fails later.
+    /// The cursors that the previous sweep has left. This sweep moves them, even if it fails later.
     pub(crate) marks: Shared<Option<Marks>>,
     /// The first index of a merge since the previous sweep.
     pub(crate) merged: Option<u64>,
@@ -219,7 +219,7 @@ impl Sweeper {
         }
     }
 
-    /// Chooses where the passes start, and returns the marks that they move.
+    /// Chooses where the passes start, and returns the cursors that they move.
     fn plan_passes(&mut self, partial: Partial) -> Shared<Option<Marks>> {
         let mut marks = partial.marks.lock();
         let marks = marks.get_or_insert_with(|| Marks::first(&self.manifest, self.before));

@@ -5,10 +5,10 @@
 //! "\0QRTKEY1" | 16 B random salt | the parent key, as the provider wrapped it
 //! ```
 //!
-//! - This form stands where an object has its wrapped key. No key file or key program produces it,
-//!   because their wrapped keys never begin with a zero.
-//! - The object's key is HKDF-SHA-256 of the parent key and the salt. Each object thus has a key of its
-//!   own, which the counters that serve as the nonces of its chunks require.
+//! - An object stores this form as its wrapped key. No key file or key program produces it, because
+//!   their wrapped keys never begin with a zero.
+//! - The object's key is HKDF-SHA-256 of the parent key and the salt. Each object thus has a key of
+//!   its own. That is required because the nonces of its chunks are counters.
 //! - The parent key encrypts nothing itself.
 
 use ring::hkdf::{HKDF_SHA256, Salt};
@@ -38,7 +38,7 @@ pub(crate) fn parent_of(wrapped: &WrappedKey) -> WrappedKey {
     )
 }
 
-/// Returns an object's key, given the key that [`parent_of`] its wrapped key holds.
+/// Returns an object's key, given the unwrapped parent key. See [`parent_of`].
 pub(crate) fn open(parent: DataKey, wrapped: &WrappedKey) -> DataKey {
     match split(wrapped) {
         Some((salt, _)) => derive(&parent, salt),

@@ -1,12 +1,13 @@
-//! Pages, which are the immutable objects that hold the finished lines of a large manifest.
+//! Pages, which are the immutable objects that hold the older lines of a large manifest, one line
+//! for each segment.
 //!
 //! ```text
 //! "QRTPAGE1" | BLAKE3 of the archive | rkyv archive
 //! ```
 //!
-//! Pages form a tree. A *leaf* lists segments, a *branch* lists pages, and the *root* lists both.
-//! A reference to a page has that page's hash, and summarises it, so that most questions need no
-//! page at all.
+//! Pages form a tree. A *leaf* lists segments, a *branch* lists pages, and the *root* lists both. A
+//! reference to a page has that page's hash, and summarises it, so that most lookups need not read
+//! the page.
 
 use bytes::Bytes;
 use rkyv::rancor::Failure;

@@ -196,7 +196,7 @@ impl Manifest {
         self.added.splice(at..at, added);
     }
 
-    /// Marks this manifest as a result for a caller, with pages that were opened only to be read.
+    /// Prepares this manifest as a caller's result, with pages that were opened only to be read.
     pub(crate) fn present(&mut self, closed: &Self, damaged: Vec<String>) {
         self.closed = (self.links != closed.links).then(|| Arc::new(closed.clone()));
         self.damaged = damaged;

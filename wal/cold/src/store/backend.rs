@@ -54,7 +54,7 @@ impl Backend {
         };
         match self.deadlines.watch(&asked.name, perform).await {
             Ok(Ok(Outcome::Listed(mut found, _))) => {
-                // Each place lists until it has more objects than fit, or none are left.
+                // Each backend lists until it has more objects than fit, or none are left.
                 let has_more = found.len() > most;
                 found.truncate(most);
                 Ok(Outcome::Listed(found, has_more))

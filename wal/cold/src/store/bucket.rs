@@ -4,7 +4,7 @@
 //!   objects may be refused.
 //! - Multipart uploads, checksums and locks are used only with S3. The other two services take the
 //!   largest object in one conditional request.
-//! - Whatever the client concludes about the server from its answers, it checks again later.
+//! - Whatever the client concludes about the server from its responses, it checks again later.
 
 mod answer;
 mod azure;
@@ -98,7 +98,7 @@ pub(super) struct BucketClient {
     prefix: Prefix,
     /// True if the bucket returns listings sorted by name.
     is_ordered: bool,
-    /// That the bucket honours conditional puts. It is locked during the test.
+    /// The conclusion that the bucket honours conditional puts. It is locked during the test.
     creates_once: tokio::sync::Mutex<Conclusion>,
 }
 
@@ -260,7 +260,7 @@ impl BucketClient {
     }
 
     /// Fails if the bucket overwrites existing objects despite a conditional put, because two
-    /// writers could then both claim the same manifest edit. Ceph's gateway does this in versioned
+    /// writers could then both create the same manifest edit. Ceph's gateway does this in versioned
     /// buckets.
     async fn must_create_once(&self, asked: &Asked) -> Result<(), StoreError> {
         let creates_once = self.creates_once.lock().await;
@@ -365,7 +365,7 @@ impl BucketClient {
         Ok(found)
     }
 
-    /// Returns the first objects in a folder, and asks the bucket for no more than `count`.
+    /// Returns the first objects in a folder, and requests no more than `count`.
     async fn list_first(&self, folder: &Path, count: usize) -> Result<Vec<Listed>, Error> {
         let objects: &dyn PaginatedListStore = match &self.client {
             Client::S3(s3) => &s3.plain,

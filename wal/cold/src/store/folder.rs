@@ -29,7 +29,7 @@ use super::{Outcome, StoreError, Task};
 /// The time for which opening a store waits for the file system.
 const OPENING: Duration = Duration::from_secs(1);
 
-/// The number of looks at a path that have not returned. While one hangs, the process's other
+/// The number of checks of a path that have not returned. While one hangs, the process's other
 /// threads open their stores without waiting.
 static LATE_LOOKS: AtomicUsize = AtomicUsize::new(0);
 
@@ -45,8 +45,8 @@ struct Shared {
 }
 
 impl Folder {
-    /// Refuses only a path that leads through a file. A folder that is missing, closed or silent
-    /// may be a share that comes back, so its tasks report that.
+    /// Refuses only a path that leads through a file. A folder that is missing, inaccessible or
+    /// unresponsive may be a share that comes back, so its tasks report that.
     pub(super) fn open(path: &Path) -> Result<Self, OpenError> {
         let named = |error| OpenError::Folder(path.display().to_string(), error);
         let path = std::path::absolute(path).map_err(named)?;

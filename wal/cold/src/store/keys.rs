@@ -1,4 +1,4 @@
-//! Answers the tasks for data keys, with few calls to a key service.
+//! Performs the tasks for data keys, with few calls to a key service.
 //!
 //! - With a key file, each object gets a key from the provider. With a key service, the keys of
 //!   objects are [derived](crate::key::derived) from a parent key, which is replaced every hour.
@@ -21,7 +21,7 @@ use crate::key::{DataKey, KeyError, KeyKeeper, WrappedKey, derived};
 use crate::object::read_head;
 use crate::rewrap;
 
-/// The time for which a key from a key service is used without asking the service again.
+/// The time for which a key from a key service is used without calling the service again.
 const LIFETIME: Duration = Duration::from_secs(3_600);
 
 /// The time for which a parent key stays in use after an object was stored with it.
@@ -129,7 +129,7 @@ impl Keys {
         if let Some(key) = self.opened.get(&parent, Instant::now()) {
             return Ok(derived::open(key, wrapped));
         }
-        // All forms of one rotation are under the same key, so they spare a service its calls.
+        // All forms of one rotation are under the same key, so they need fewer calls to a service.
         let mut rewrapped = None;
         if self.is_service {
             match self.open_rewrapped(store, &parent).await {
@@ -180,7 +180,8 @@ impl Keys {
         without_key
     }
 
-    /// Calls the provider on another thread. A call that hangs keeps its turn, so it is the only one.
+    /// Calls the provider on another thread. A call that hangs keeps the lock, so no other call
+    /// starts.
     async fn call<T: Send + 'static>(
         &self,
         call: impl FnOnce(&mut Cached) -> Result<T, KeyError> + Send + 'static,

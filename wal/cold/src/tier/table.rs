@@ -27,7 +27,7 @@ struct RunningJob {
     port: StorePort,
     /// The port's token for the job's one request in flight. The store knows it by the job's id.
     token: Option<u64>,
-    /// True if the job can continue without an answer from the store.
+    /// True if the job can continue without a result from the store.
     is_ready: bool,
     bytes: u64,
     progress: Progress,
@@ -37,7 +37,7 @@ struct RunningJob {
 enum Progress {
     None,
     Upload(Segment, Shared<Option<Resume>>),
-    /// The group and the marks of a partial sweep.
+    /// The group and the cursors of a partial sweep.
     Sweep(u64, Shared<Option<Marks>>),
 }
 

@@ -42,7 +42,7 @@ pub(super) struct Hidden {
     finds_all: AtomicBool,
     /// True once a hidden object has been found.
     has_found: AtomicBool,
-    /// That the bucket has no locks, or does not show its versions to these credentials.
+    /// The conclusion that the bucket has no locks, or hides its versions from these credentials.
     is_blind: Conclusion,
 }
 
@@ -86,7 +86,7 @@ impl Hidden {
         Ok(self.unless_blind(found.await)?.flatten())
     }
 
-    /// Lists the present and the hidden objects. Returns `None` if a plain listing has to do.
+    /// Lists the present and the hidden objects. Returns `None` if a plain listing must be used.
     pub(super) async fn list(
         &self,
         signed: &Signed,
@@ -151,7 +151,7 @@ impl Hidden {
         // node must notice their loss.
         let row = Kind::of(&format!("{}x", asked.name)).map(Kind::row);
         let stays = row.is_some_and(|row| row.deleter == Deleter::Nobody && row.lock != Lock::None);
-        // A standby asks for an edit that does not exist every few seconds.
+        // A standby requests an edit that does not exist every few seconds.
         let is_unlocked = row.is_some_and(|row| row.lock == Lock::None);
         let finds_all = self.finds_all.load(Ordering::Relaxed) && !is_unlocked;
         if !(stays || finds_all) || self.is_blind.holds() {
@@ -159,7 +159,7 @@ impl Hidden {
         }
         let has_locks = lock::require_locks(signed, asked).await;
         if has_locks.as_ref().is_err_and(StoreError::is_passing) {
-            // A server without versions may fail this question for ever, and hides nothing.
+            // A server without versions may fail this query for ever, and hides nothing.
             let probe = signed.head(asked, &self.prefix.path(PROBE), None).await?;
             let signs = ["x-amz-version-id", "x-amz-delete-marker"].map(|it| probe.header(it));
             let has_answered = probe.status.is_success() || probe.status == StatusCode::NOT_FOUND;
@@ -170,7 +170,8 @@ impl Hidden {
         Ok(self.unless_blind(has_locks)?.is_some())
     }
 
-    /// Turns a refusal into `None`, and asks no more for a while. A temporary error is passed on.
+    /// Turns a refusal into `None`, and pauses these queries for a while. A temporary error is
+    /// passed on.
     fn unless_blind<T>(&self, result: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
         match result {
             Err(error) if !error.is_passing() => {
@@ -432,7 +433,7 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// Each key has a history of versions (true) and markers (false), the newest first.
+        /// Each key has a list of versions (true) and markers (false), the newest first.
         #[test]
         fn the_newest_version_and_its_marker_are_found_wherever_the_pages_end(
             keys in prop::collection::vec(prop::collection::vec(prop::bool::ANY, 1..4), 1..6),

@@ -27,7 +27,8 @@ pub(super) struct S3 {
     /// The client that sends checksums. `plain` sends none.
     checked: AmazonS3,
     pub(super) plain: AmazonS3,
-    /// That the server refuses checksums in whole objects, and in multipart uploads.
+    /// The conclusions that the server refuses checksums in whole objects, and in multipart
+    /// uploads.
     puts_are_plain: Conclusion,
     parts_are_plain: Conclusion,
     pub(super) signed: Signed,
@@ -106,7 +107,7 @@ impl S3 {
     /// Performs a step of a multipart upload.
     pub(super) async fn in_parts(&self, path: &Path, task: Task) -> Result<Outcome, Error> {
         let plain = &self.parts_are_plain;
-        // An upload goes on in the form in which it began, even if that conclusion is due again.
+        // An upload keeps the form in which it began, even if that conclusion has expired.
         let client = self.client(plain.was_drawn());
         match task {
             Task::Begin { .. } => {

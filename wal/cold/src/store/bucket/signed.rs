@@ -23,7 +23,7 @@ const SIGNED_FOR: Duration = Duration::from_secs(300);
 pub(super) struct Signed {
     bucket: AmazonS3,
     http: HttpClient,
-    /// True once the bucket has said that it has Object Lock, which cannot be turned off.
+    /// True once the bucket has reported that it has Object Lock, which cannot be turned off.
     pub(super) has_locks: AtomicBool,
 }
 
@@ -92,7 +92,7 @@ impl Signed {
         })
     }
 
-    /// Asks for the headers of a version of an object. `None` stands for the current one.
+    /// Requests the headers of a version of an object. `None` stands for the current one.
     pub(super) async fn head(
         &self,
         asked: &Asked,

@@ -33,7 +33,7 @@ const SYNCING: Duration = Duration::from_secs(20);
 /// The number of directories that are remembered as durable.
 const DURABLE_MAX: usize = 4_096;
 
-/// The types of `statfs` for SMB. Linux asks such a server to replace the target of every rename, so
+/// The types of `statfs` for SMB. Linux lets such a server replace the target of every rename, so
 /// `RENAME_NOREPLACE` does not hold against another machine.
 const SMB: [u32; 2] = [0xff53_4d42, 0xfe53_4d42];
 
@@ -181,7 +181,7 @@ pub(super) fn read(
 
 /// Returns an object's length, and the time of its last write in Unix seconds.
 pub(super) fn head(root: BorrowedFd<'_>, name: &str) -> io::Result<(u64, u64)> {
-    // Opening makes NFS ask the server, while `stat` may answer from its cache.
+    // Opening makes NFS query the server, while `stat` may answer from its cache.
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
     let file = existing(fs::openat(root, name, flags, Mode::empty()))?;
     size_and_time(&fs::fstat(file.ok_or(ErrorKind::NotFound)?)?)

@@ -1,4 +1,4 @@
-//! Opens the folder of a store, and recognizes a bare mount point or another store in its place.
+//! Opens the folder of a store, and recognizes an empty mount point or another store at its path.
 //!
 //! The objects `owner` and `identity` are remembered when they are first seen, and compared for every
 //! task. A folder that has lost only its `owner` still has other objects, and may get a new one.
