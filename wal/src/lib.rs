@@ -20,7 +20,7 @@
 //! | `filling`, `flight` | the block being filled, and the blocks being written |
 //! | `reading` | reads entries for a follower that lags |
 //! | `recovery`, `damage` | opens a log, and reports what survived and what is damaged |
-//! | `marks` | a separate file that records how far the log was durable |
+//! | `marks` | the watermarks: a separate file that records how far the log was durable |
 //! | `scrub`, `inspect` | find corruption in a running log and in a stopped log |
 //! | `repair` | rewrites corrupt blocks in place |
 //! | `device` | the disk interface, implemented with io_uring, with threads and in memory |

@@ -71,7 +71,8 @@ fn new_key(node: &mut Real) -> (DataKey, WrappedKey) {
     }
 }
 
-fn are_readable(mut reader: Real, segments: &[Segment]) -> bool {
+fn are_readable(folder: &Path, provider: impl KeyKeeper + 'static, segments: &[Segment]) -> bool {
+    let mut reader = open(folder, provider);
     segments.iter().all(|it| reader.fetch(*it).is_ok())
 }
 
@@ -82,10 +83,7 @@ fn many_objects_need_one_call_and_each_has_a_key_of_its_own() {
     let segments = Vec::from_iter((0..5).map(|nth| node.offload(nth, 100)));
     let keys = BTreeSet::from_iter((0..100).map(|_| new_key(&mut node).0.0));
     assert_eq!((keys.len(), service.take_calls()), (100, 1));
-    assert!(are_readable(
-        open(folder.path(), service.clone()),
-        &segments
-    ));
+    assert!(are_readable(folder.path(), service.clone(), &segments));
     assert_eq!(service.take_calls(), 1);
 }
 
@@ -98,7 +96,7 @@ fn until_the_cluster_is_upgraded_older_versions_can_open_every_key() {
     assert_eq!(key_file(&[1]).open(&wrapped), Ok(key));
     node.create("identity", "one").expect("it is stored");
     assert!(key_file(&[1]).open(&new_key(&mut node).1).is_err());
-    assert!(are_readable(open(folder.path(), service), &before));
+    assert!(are_readable(folder.path(), service, &before));
 }
 
 #[test]
@@ -121,16 +119,10 @@ fn a_rotation_covers_what_a_running_node_stores_later_with_its_old_key() {
     service.has(&[2]);
     segments.push(node.offload(5, 100));
     assert_eq!((unreadable(), service.take_calls()), (0, 0));
-    assert!(are_readable(
-        open(folder.path(), service.clone()),
-        &segments
-    ));
+    assert!(are_readable(folder.path(), service.clone(), &segments));
     assert_eq!(service.take_calls(), 1);
-    assert!(are_readable(open(folder.path(), key_file(&[2])), &segments));
-    assert!(!are_readable(
-        open(folder.path(), key_file(&[3])),
-        &segments
-    ));
+    assert!(are_readable(folder.path(), key_file(&[2]), &segments));
+    assert!(!are_readable(folder.path(), key_file(&[3]), &segments));
 }
 
 #[test]
@@ -141,10 +133,7 @@ fn after_a_rotation_objects_with_wrapped_keys_of_their_own_need_one_call() {
     let mut rotator = upgraded(folder.path(), &service);
     rewrap(&mut |task| rotator.ask(task), 0).expect("it answers");
     service.take_calls();
-    assert!(are_readable(
-        open(folder.path(), service.clone()),
-        &segments
-    ));
+    assert!(are_readable(folder.path(), service.clone(), &segments));
     assert_eq!(service.take_calls(), 1);
 }
 

@@ -146,11 +146,8 @@ fn until<T>(
 
 pub(crate) fn offload(node: &mut Scheduler<Counted>, index: u64, second: u64) -> Receipt {
     let upload = SegmentUpload {
-        token: index,
-        group: GROUP,
-        first: index,
-        last: index,
         file: Arc::new(file(index, index)),
+        ..upload(index, index)
     };
     assert!(node.offer(upload).is_ok());
     let (_, receipt) = until(node, second, Scheduler::next_ended);

@@ -86,6 +86,38 @@ impl World {
         scheduler.turn(self.second * 1_000_000_000, self.second, 1 << 20, random);
     }
 
+    /// Uploads these entries and returns the stored segment.
+    pub(crate) fn offload(
+        &self,
+        scheduler: &mut Scheduler<Shared>,
+        first: u64,
+        last: u64,
+    ) -> Segment {
+        assert!(scheduler.offer(upload(first, last)).is_ok());
+        self.finish(scheduler)
+    }
+
+    /// Runs turns until an upload has ended, and returns the stored segment.
+    pub(crate) fn finish(&self, scheduler: &mut Scheduler<Shared>) -> Segment {
+        let mut random = dice(3);
+        for _ in 0..10_000 {
+            self.turn(scheduler, &mut random);
+            if let Some((_, ended)) = scheduler.next_ended() {
+                return ended.expect("no faults").segment;
+            }
+        }
+        panic!("it never ends");
+    }
+
+    /// Lets the grace period pass, and runs store maintenance to its end.
+    fn maintain(&mut self, scheduler: &mut Scheduler<Shared>, random: &mut dyn FnMut() -> u64) {
+        self.pass(GRACE + 1);
+        scheduler.tend(GROUP, self.second);
+        while !scheduler.is_idle() {
+            self.turn(scheduler, random);
+        }
+    }
+
     /// Checks that every segment in the newest manifest exists with the right content, and returns
     /// that manifest.
     pub(crate) fn check(&mut self, what: &str) -> Manifest {
@@ -233,10 +265,7 @@ fn chores_cut_short_after_any_number_of_turns_end_the_same() {
         let mut scheduler = world.scheduler();
         for nth in 0..20 {
             let first = nth * 5 + 1;
-            assert!(scheduler.offer(upload(first, first + 4)).is_ok());
-            while scheduler.next_ended().is_none() {
-                world.turn(&mut scheduler, &mut random);
-            }
+            world.offload(&mut scheduler, first, first + 4);
             world.pass(if nth == 3 { 4_000 } else { 10 });
         }
         world.pass(2_000);
@@ -246,11 +275,7 @@ fn chores_cut_short_after_any_number_of_turns_end_the_same() {
         }
         let mut after = world.scheduler();
         for _ in 0..4 {
-            world.pass(GRACE + 1);
-            after.tend(GROUP, world.second);
-            while !after.is_idle() {
-                world.turn(&mut after, &mut random);
-            }
+            world.maintain(&mut after, &mut random);
         }
         let manifest = world.check("after a cut");
         let ranges: Vec<(u64, u64)> = manifest
@@ -275,10 +300,7 @@ fn entries_are_read_back_and_what_the_store_does_not_hold_is_said() {
     let mut random = dice(3);
     let mut scheduler = world.scheduler();
     for (first, last) in [(1, 5), (6, 10), (20, 29)] {
-        assert!(scheduler.offer(upload(first, last)).is_ok());
-        while scheduler.next_ended().is_none() {
-            world.turn(&mut scheduler, &mut random);
-        }
+        world.offload(&mut scheduler, first, last);
         world.pass(4_000);
     }
     let here = |answer| match answer {
@@ -302,11 +324,7 @@ fn entries_are_read_back_and_what_the_store_does_not_hold_is_said() {
     let counts = reader.counts();
     assert!(counts.reader.hits + counts.reader.misses > 0, "{counts:?}");
     // Let the first two segments expire, and then read with a new node.
-    world.pass(GRACE + 1);
-    scheduler.tend(GROUP, world.second);
-    while !scheduler.is_idle() {
-        world.turn(&mut scheduler, &mut random);
-    }
+    world.maintain(&mut scheduler, &mut random);
     assert_eq!(scheduler.counts().chores.expired, 2);
     let mut late = world.scheduler();
     let answer = world.lookup(&mut late, 3, &mut random);
@@ -321,21 +339,14 @@ fn an_object_that_is_gone_after_its_manifest_was_read_is_looked_for_anew() {
     let mut random = dice(3);
     let mut scheduler = world.scheduler();
     for nth in 0..8 {
-        assert!(scheduler.offer(upload(nth * 5 + 1, nth * 5 + 5)).is_ok());
-        while scheduler.next_ended().is_none() {
-            world.turn(&mut scheduler, &mut random);
-        }
+        world.offload(&mut scheduler, nth * 5 + 1, nth * 5 + 5);
     }
     let mut reader = world.scheduler();
     let answer = world.lookup(&mut reader, 1, &mut random);
     assert!(matches!(answer, Ok(Answer::Here(segment, _)) if segment.last == 5));
     // Store maintenance merges all eight segments and deletes their objects.
     for _ in 0..3 {
-        world.pass(GRACE + 1);
-        scheduler.tend(GROUP, world.second);
-        while !scheduler.is_idle() {
-            world.turn(&mut scheduler, &mut random);
-        }
+        world.maintain(&mut scheduler, &mut random);
     }
     assert_eq!(scheduler.counts().chores.joined, 8);
     let answer = world.lookup(&mut reader, 37, &mut random);
@@ -352,11 +363,8 @@ fn an_upload_that_nobody_goes_on_with_is_given_up() {
     let mut world = World::new(Faults::default(), 11, Policy::Keep);
     let mut random = dice(9);
     let large = |first: u64| SegmentUpload {
-        token: first,
-        group: GROUP,
-        first,
-        last: first + 4,
         file: Arc::new(vec![first as u8; 40 << 20]),
+        ..upload(first, first + 4)
     };
     let mut begun = |world: &mut World, first: u64| {
         let mut scheduler = world.scheduler();
@@ -433,11 +441,8 @@ fn a_join_in_parts_goes_on_after_a_restart() {
     let mut world = World::new(Faults::default(), 9, Policy::Keep);
     let mut random = dice(9);
     let part = |nth: u64| SegmentUpload {
-        token: nth,
-        group: GROUP,
-        first: nth * 10 + 1,
-        last: nth * 10 + 10,
         file: Arc::new(vec![nth as u8; 5 << 20]),
+        ..upload(nth * 10 + 1, nth * 10 + 10)
     };
     let new = |world: &mut World, resumes: &Resumes| {
         let plan = Plan {
@@ -485,11 +490,8 @@ fn a_join_in_parts_goes_on_after_a_restart() {
 fn an_upload_in_parts_goes_on_after_a_restart() {
     let content: Arc<Vec<u8>> = Arc::new((0..40_u32 << 20).map(|at| (at >> 9) as u8).collect());
     let large = || SegmentUpload {
-        token: 1,
-        group: GROUP,
-        first: 1,
-        last: 5,
         file: Arc::clone(&content) as cold::jobs::upload::File,
+        ..upload(1, 5)
     };
     let mut world = World::new(Faults::default(), 9, Policy::Keep);
     let mut random = dice(9);

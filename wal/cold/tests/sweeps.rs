@@ -12,7 +12,6 @@ use cold::jobs::upload::{File, Resume};
 use cold::manifest::ManifestError;
 use cold::name::{self, Segment};
 use cold::offload::{Policy, SegmentUpload};
-use cold::scheduler::Scheduler;
 use cold::store::memory::{Faults, Memory};
 use cold::tier::{Finished, JobId};
 
@@ -35,23 +34,6 @@ fn swept(driven: &mut Driven<Shared>, id: JobId) -> Swept {
     }
 }
 
-/// Uploads these entries and returns the stored segment.
-fn store(world: &mut World, scheduler: &mut Scheduler<Shared>, first: u64, last: u64) -> Segment {
-    assert!(scheduler.offer(upload(first, last)).is_ok());
-    finish(world, scheduler)
-}
-
-fn finish(world: &World, scheduler: &mut Scheduler<Shared>) -> Segment {
-    let mut random = dice(3);
-    for _ in 0..10_000 {
-        world.turn(scheduler, &mut random);
-        if let Some((_, ended)) = scheduler.next_ended() {
-            return ended.expect("no faults").segment;
-        }
-    }
-    panic!("it never ends");
-}
-
 /// Uploads a segment without publishing it, like a writer that died in between.
 fn orphan(world: &mut World, first: u64, last: u64) -> Segment {
     let bytes = file(first, last);
@@ -66,7 +48,7 @@ fn orphan(world: &mut World, first: u64, last: u64) -> Segment {
 fn begun() -> World {
     let mut world = World::new(Faults::default(), 5, Policy::Keep);
     let mut scheduler = world.scheduler();
-    store(&mut world, &mut scheduler, 1, 5);
+    world.offload(&mut scheduler, 1, 5);
     world
 }
 
@@ -85,7 +67,7 @@ fn what_is_named_while_a_sweep_stands_still_is_never_deleted() {
             let mut sweeper = Driven::new(world.shared(), false, 2);
             let id = sweep(&mut sweeper);
             (0..still).for_each(|_| sweeper.turn());
-            let segment = finish(&world, &mut writer);
+            let segment = world.finish(&mut writer);
             if sweeper.tier.counts().done == 0 {
                 deleted += swept(&mut sweeper, id).deleted;
             }
@@ -112,14 +94,14 @@ fn a_name_that_a_slow_sweep_knows_is_not_used_again() {
         let id = sweep(&mut quick);
         swept(&mut quick, id);
         let mut scheduler = world.scheduler();
-        let segment = store(&mut world, &mut scheduler, 6, 9);
+        let segment = world.offload(&mut scheduler, 6, 9);
         if slow.tier.counts().done == 0 {
             deleted_late += swept(&mut slow, late).deleted;
         }
         world.check(&format!("still after {still} turns"));
         // An object that the store lost is stored again by a node that still has the file.
         world.store.borrow_mut().lose(&segment.object());
-        let again = store(&mut world, &mut scheduler, 6, 9);
+        let again = world.offload(&mut scheduler, 6, 9);
         assert_ne!(again.copy, segment.copy);
         world.check("after the loss");
     }
@@ -134,11 +116,8 @@ fn an_upload_that_is_gone_on_with_after_the_grace_is_not_deleted() {
     let mut random = dice(9);
     let content = Arc::new(vec![7_u8; 17 << 20]);
     let large = || SegmentUpload {
-        token: 1,
-        group: GROUP,
-        first: 6,
-        last: 9,
         file: Arc::clone(&content) as File,
+        ..upload(6, 9)
     };
     let mut first = world.scheduler();
     assert!(first.offer(large()).is_ok());
@@ -160,7 +139,7 @@ fn an_upload_that_is_gone_on_with_after_the_grace_is_not_deleted() {
     let mut sweeper = Driven::new(world.shared(), false, 2);
     let id = sweeper.tier.sweep(GROUP, world.second, GRACE);
     assert_eq!(swept(&mut sweeper, id.expect("idle")).deleted, 1);
-    let segment = finish(&world, &mut second);
+    let segment = world.finish(&mut second);
     assert_eq!(world.store.borrow().tasks_done("begin"), 2, "stored anew");
     let id = sweep(&mut sweeper);
     assert_eq!(swept(&mut sweeper, id).deleted, 0);

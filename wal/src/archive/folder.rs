@@ -970,6 +970,14 @@ mod tests {
             found
         }
 
+        /// Waits like `ends`, and returns the contents of the one file that was finished.
+        fn finished(&mut self, commands: usize) -> Contents {
+            match &self.ends(commands)[..] {
+                [Completion::Finished(NAME, contents)] => Arc::clone(contents),
+                other => panic!("{other:?}"),
+            }
+        }
+
         fn files(&self) -> Vec<String> {
             let entries = fs::read_dir(self.folder.path().join("archive")).expect("a folder");
             let names = entries.map(|entry| entry.expect("an entry").file_name());
@@ -986,10 +994,7 @@ mod tests {
         assert!(bench.ends(1).is_empty());
         assert_eq!(bench.files(), [format!("{NAME}.partial")]);
         bench.write(b"two", false, true);
-        let ends = bench.ends(1);
-        let [Completion::Finished(NAME, contents)] = &ends[..] else {
-            panic!("{ends:?}")
-        };
+        let contents = bench.finished(1);
         assert_eq!(contents.as_ref().as_ref(), b"one two");
         assert_eq!(bench.files(), [NAME.to_string()]);
         assert_eq!(bench.archive.list_now(), Ok(vec![(NAME, 7)]));
@@ -1032,10 +1037,7 @@ mod tests {
             let waiting = bench.archive.state.waiting.load(Ordering::Acquire);
             assert!(hurries || waiting <= LEISURE_BYTES_MAX, "{waiting}");
         }
-        let ends = bench.ends(40);
-        let [Completion::Finished(NAME, contents)] = &ends[..] else {
-            panic!("{ends:?}")
-        };
+        let contents = bench.finished(40);
         assert!(contents.as_ref().as_ref() == whole);
     }
 
@@ -1047,15 +1049,9 @@ mod tests {
             .chunks(PIECE_BYTES_MAX)
             .enumerate()
             .for_each(|(nth, piece)| bench.write(piece, nth == 0, nth == 1));
-        let ends = bench.ends(2);
-        let [Completion::Finished(NAME, old)] = &ends[..] else {
-            panic!("{ends:?}")
-        };
+        let old = bench.finished(2);
         bench.write(b"newer", true, true);
-        let ends = bench.ends(1);
-        let [Completion::Finished(NAME, new)] = &ends[..] else {
-            panic!("{ends:?}")
-        };
+        let new = bench.finished(1);
         // This read would fail if the old file had been truncated while it is mapped.
         assert_eq!(old.as_ref().as_ref(), &older[..]);
         assert_eq!(new.as_ref().as_ref(), b"newer");
@@ -1172,10 +1168,7 @@ mod tests {
         bench.archive.make(0, NAME, of(3, usize::MAX));
         bench.archive.abandon(0, NAME);
         bench.archive.make(0, NAME, of(4, 2));
-        let ends = bench.ends(2);
-        let [Completion::Finished(NAME, anew)] = &ends[..] else {
-            panic!("{ends:?}")
-        };
+        let anew = bench.finished(2);
         assert_eq!(anew.as_ref().as_ref(), &[4; 600 << 10][..]);
         assert_eq!(one.as_ref().as_ref().first(), Some(&1));
     }

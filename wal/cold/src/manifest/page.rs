@@ -74,24 +74,24 @@ impl Link {
 }
 
 #[derive(Archive, Serialize)]
-pub(crate) struct Line {
+pub(crate) struct PageLine {
     first: u64,
     last: u64,
     bytes: u64,
     hash: [u8; 32],
     copy: u64,
-    retention: Stay,
+    retention: PageRetention,
 }
 
 /// The stored form of [`Retention`], which keeps rkyv out of the public interface.
 #[derive(Archive, Serialize)]
-pub(crate) enum Stay {
+pub(crate) enum PageRetention {
     Keep,
     Until(u64),
     Locked(u64),
 }
 
-impl From<&Stored> for Line {
+impl From<&Stored> for PageLine {
     fn from(Stored { segment, retention }: &Stored) -> Self {
         Self {
             first: segment.first,
@@ -100,9 +100,9 @@ impl From<&Stored> for Line {
             hash: segment.hash.0,
             copy: segment.copy,
             retention: match *retention {
-                Retention::Keep => Stay::Keep,
-                Retention::Until(end) => Stay::Until(end),
-                Retention::Locked(end) => Stay::Locked(end),
+                Retention::Keep => PageRetention::Keep,
+                Retention::Until(end) => PageRetention::Until(end),
+                Retention::Locked(end) => PageRetention::Locked(end),
             },
         }
     }
@@ -114,7 +114,7 @@ pub(crate) struct Content {
     pub(crate) group: u64,
     pub(crate) number: u64,
     pub(crate) links: Vec<Link>,
-    pub(crate) lines: Vec<Line>,
+    pub(crate) lines: Vec<PageLine>,
     /// The edits that added each line.
     pub(crate) added: Vec<Added>,
     pub(crate) swept: Vec<String>,
@@ -123,7 +123,7 @@ pub(crate) struct Content {
 
 // The format depends on the workspace's rkyv features: little-endian, unaligned, 32-bit pointers.
 const _: () = assert!(size_of::<ArchivedLink>() == 105, "the archive's layout");
-const _: () = assert!(size_of::<ArchivedLine>() == 73, "the archive's layout");
+const _: () = assert!(size_of::<ArchivedPageLine>() == 73, "the archive's layout");
 const _: () = assert!(size_of::<ArchivedContent>() == 56, "the archive's layout");
 const _: () = assert!(align_of::<ArchivedContent>() == 1, "the archive's layout");
 
@@ -133,7 +133,7 @@ impl Content {
         Self {
             group,
             number,
-            lines: lines.iter().map(Line::from).collect(),
+            lines: lines.iter().map(PageLine::from).collect(),
             ..Self::default()
         }
     }
@@ -225,9 +225,9 @@ impl<'a> Page<'a> {
                 copy: line.copy.to_native(),
             },
             retention: match &line.retention {
-                ArchivedStay::Keep => Retention::Keep,
-                ArchivedStay::Until(end) => Retention::Until(end.to_native()),
-                ArchivedStay::Locked(end) => Retention::Locked(end.to_native()),
+                ArchivedPageRetention::Keep => Retention::Keep,
+                ArchivedPageRetention::Until(end) => Retention::Until(end.to_native()),
+                ArchivedPageRetention::Locked(end) => Retention::Locked(end.to_native()),
             },
         })
     }
