@@ -6,7 +6,6 @@
 //!   it.
 //! - A listing may lack recent changes, so objects with known names are checked one by one.
 
-mod asked;
 mod backend;
 mod bucket;
 mod deadline;
@@ -14,6 +13,7 @@ mod folder;
 mod keys;
 pub mod memory;
 pub mod remote;
+mod task_summary;
 
 use std::ops::Range;
 
@@ -88,7 +88,7 @@ pub enum Task {
         /// The prefix of the names to list.
         prefix: String,
         /// The name after which the listing starts, or an empty string to start at the beginning.
-        /// The prefix itself starts there too, and asks for only the first few objects.
+        /// The prefix itself starts there too, and requests only the first few objects.
         after: String,
     },
     /// Deletes an object. Deleting an object that does not exist succeeds.

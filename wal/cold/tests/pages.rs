@@ -9,7 +9,7 @@ use cold::jobs::JobError;
 use cold::jobs::publish::Change;
 use cold::lookup::{Answer, Question};
 use cold::manifest::{Manifest, PageSizes, Retention, Stored};
-use cold::name::{self, ContentHash, Segment};
+use cold::name::{self, Segment};
 use cold::offload::{Offloads, Policy, Receipt, SegmentUpload};
 use cold::scheduler::Scheduler;
 use cold::store::memory::{Faults, Memory};
@@ -17,7 +17,7 @@ use cold::store::{Busy, Ended, ObjectStore, Outcome, Task};
 use cold::tier::{Finished, JobId, Tier, TierBusy};
 use proptest::prelude::*;
 
-use crate::driving::{GROUP, dice};
+use crate::driving::{GROUP, dice, segment_of};
 use crate::schedulers::{World, upload};
 
 const SMALL: PageSizes = PageSizes::new(4, 3);
@@ -76,15 +76,7 @@ fn file(first: u64, last: u64) -> Vec<u8> {
 }
 
 pub(crate) fn line(first: u64, last: u64) -> Stored {
-    let file = file(first, last);
-    let segment = Segment {
-        group: GROUP,
-        first,
-        last,
-        bytes: file.len() as u64,
-        hash: ContentHash::of(&file),
-        copy: 0,
-    };
+    let segment = segment_of(first, last, &file(first, last));
     let retention = Retention::Keep;
     Stored { segment, retention }
 }
@@ -154,11 +146,8 @@ fn until<T>(
 
 pub(crate) fn offload(node: &mut Scheduler<Counted>, index: u64, second: u64) -> Receipt {
     let upload = SegmentUpload {
-        token: index,
-        group: GROUP,
-        first: index,
-        last: index,
         file: Arc::new(file(index, index)),
+        ..upload(index, index)
     };
     assert!(node.offer(upload).is_ok());
     let (_, receipt) = until(node, second, Scheduler::next_ended);
@@ -470,7 +459,7 @@ fn leaves_that_merges_have_shrunk_are_joined() {
     assert_eq!(around.holding(25), Some(&line(25, 32)));
 }
 
-/// Three nodes upload and run chores at once on a faulty store, and are killed at any step.
+/// Three nodes upload and run maintenance at once on a faulty store, and are killed at any step.
 #[test]
 fn racing_writers_share_one_tree_and_lose_nothing() {
     let faults = Faults {

@@ -8,12 +8,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use cold::chores::Plan;
+use cold::jobs::upload::Resume;
 use cold::lookup::{Answer, Question};
 use cold::manifest::Manifest;
 use cold::name::Segment;
 use cold::offload::{Offloads, Policy, SegmentUpload};
 use cold::scheduler::{Scheduler, SchedulerCounts};
-use cold::store::Ended;
 use cold::store::memory::{Faults, Memory};
 use cold::tier::Tier;
 
@@ -30,9 +30,11 @@ pub(crate) fn file(first: u64, last: u64) -> Arc<Vec<u8>> {
     Arc::new((first..=last).flat_map(entry).collect())
 }
 
+type Resumes = BTreeMap<Segment, Resume>;
+
 pub(crate) struct World {
     pub(crate) store: Rc<RefCell<Memory>>,
-    heard: Rc<RefCell<BTreeMap<u64, Vec<Ended>>>>,
+    handle: Shared,
     lives: u64,
     pub(crate) second: u64,
     policy: Policy,
@@ -42,9 +44,10 @@ impl World {
     pub(crate) fn new(faults: Faults, seed: u64, policy: Policy) -> Self {
         let mut store = Memory::with_faults(faults, dice(seed));
         store.now = 1_000_000;
+        let handle = Shared::new(store);
         Self {
-            store: Rc::new(RefCell::new(store)),
-            heard: Rc::default(),
+            store: Rc::clone(&handle.store),
+            handle,
             lives: 0,
             second: 1_000_000,
             policy,
@@ -53,11 +56,7 @@ impl World {
 
     pub(crate) fn shared(&mut self) -> Shared {
         self.lives += 1;
-        Shared {
-            who: self.lives,
-            store: Rc::clone(&self.store),
-            heard: Rc::clone(&self.heard),
-        }
+        self.handle.for_writer(self.lives)
     }
 
     pub(crate) fn scheduler(&mut self) -> Scheduler<Shared> {
@@ -71,6 +70,13 @@ impl World {
         Scheduler::new(Offloads::new(tier, self.policy), 1 << 20, plan)
     }
 
+    /// Returns a scheduler that continues the multipart uploads of an earlier process.
+    pub(crate) fn resumed(&mut self, resumes: Resumes, plan: Plan) -> Scheduler<Shared> {
+        let tier = Tier::new(self.shared(), false, 1 << 30);
+        let offloads = Offloads::new(tier, self.policy).with_resumes(resumes);
+        Scheduler::new(offloads, 1 << 20, plan)
+    }
+
     pub(crate) fn pass(&mut self, seconds: u64) {
         self.second += seconds;
         self.store.borrow_mut().now = self.second;
@@ -78,6 +84,38 @@ impl World {
 
     pub(crate) fn turn(&self, scheduler: &mut Scheduler<Shared>, random: &mut dyn FnMut() -> u64) {
         scheduler.turn(self.second * 1_000_000_000, self.second, 1 << 20, random);
+    }
+
+    /// Uploads these entries and returns the stored segment.
+    pub(crate) fn offload(
+        &self,
+        scheduler: &mut Scheduler<Shared>,
+        first: u64,
+        last: u64,
+    ) -> Segment {
+        assert!(scheduler.offer(upload(first, last)).is_ok());
+        self.finish(scheduler)
+    }
+
+    /// Runs turns until an upload has ended, and returns the stored segment.
+    pub(crate) fn finish(&self, scheduler: &mut Scheduler<Shared>) -> Segment {
+        let mut random = dice(3);
+        for _ in 0..10_000 {
+            self.turn(scheduler, &mut random);
+            if let Some((_, ended)) = scheduler.next_ended() {
+                return ended.expect("no faults").segment;
+            }
+        }
+        panic!("it never ends");
+    }
+
+    /// Lets the grace period pass, and runs store maintenance to its end.
+    fn maintain(&mut self, scheduler: &mut Scheduler<Shared>, random: &mut dyn FnMut() -> u64) {
+        self.pass(GRACE + 1);
+        scheduler.tend(GROUP, self.second);
+        while !scheduler.is_idle() {
+            self.turn(scheduler, random);
+        }
     }
 
     /// Checks that every segment in the newest manifest exists with the right content, and returns
@@ -128,6 +166,11 @@ pub(crate) fn upload(first: u64, last: u64) -> SegmentUpload {
     }
 }
 
+/// Returns the number of parts that the multipart uploads have stored.
+fn parts(resumes: &Resumes) -> usize {
+    resumes.values().map(|one| one.parts.len()).sum()
+}
+
 fn add(sum: &mut SchedulerCounts, scheduler: &mut Scheduler<Shared>) {
     let one = scheduler.counts().chores;
     let chores = &mut sum.chores;
@@ -138,8 +181,9 @@ fn add(sum: &mut SchedulerCounts, scheduler: &mut Scheduler<Shared>) {
     chores.swept.deleted += one.swept.deleted;
 }
 
-/// Two nodes alternate as leader, are killed at random, and both run chores. Every entry that has a
-/// receipt must be in the store for the whole retention, counted from when it was first offered.
+/// Two nodes alternate as leader, are killed at random, and both run maintenance. Every entry that
+/// has a receipt must be in the store for the whole retention, counted from when it was first
+/// offered.
 #[test]
 fn chores_of_several_nodes_killed_at_any_step_lose_nothing() {
     let mut sum = SchedulerCounts::default();
@@ -212,7 +256,7 @@ fn chores_of_several_nodes_killed_at_any_step_lose_nothing() {
     assert!(chores.swept.deleted > 400, "{chores:?}");
 }
 
-/// Chores must reach the same result if they are interrupted after any step and started again.
+/// Maintenance must reach the same result if it is interrupted after any step and started again.
 #[test]
 fn chores_cut_short_after_any_number_of_turns_end_the_same() {
     let run = |cut: Option<u64>| {
@@ -221,10 +265,7 @@ fn chores_cut_short_after_any_number_of_turns_end_the_same() {
         let mut scheduler = world.scheduler();
         for nth in 0..20 {
             let first = nth * 5 + 1;
-            assert!(scheduler.offer(upload(first, first + 4)).is_ok());
-            while scheduler.next_ended().is_none() {
-                world.turn(&mut scheduler, &mut random);
-            }
+            world.offload(&mut scheduler, first, first + 4);
             world.pass(if nth == 3 { 4_000 } else { 10 });
         }
         world.pass(2_000);
@@ -234,11 +275,7 @@ fn chores_cut_short_after_any_number_of_turns_end_the_same() {
         }
         let mut after = world.scheduler();
         for _ in 0..4 {
-            world.pass(GRACE + 1);
-            after.tend(GROUP, world.second);
-            while !after.is_idle() {
-                world.turn(&mut after, &mut random);
-            }
+            world.maintain(&mut after, &mut random);
         }
         let manifest = world.check("after a cut");
         let ranges: Vec<(u64, u64)> = manifest
@@ -263,10 +300,7 @@ fn entries_are_read_back_and_what_the_store_does_not_hold_is_said() {
     let mut random = dice(3);
     let mut scheduler = world.scheduler();
     for (first, last) in [(1, 5), (6, 10), (20, 29)] {
-        assert!(scheduler.offer(upload(first, last)).is_ok());
-        while scheduler.next_ended().is_none() {
-            world.turn(&mut scheduler, &mut random);
-        }
+        world.offload(&mut scheduler, first, last);
         world.pass(4_000);
     }
     let here = |answer| match answer {
@@ -290,11 +324,7 @@ fn entries_are_read_back_and_what_the_store_does_not_hold_is_said() {
     let counts = reader.counts();
     assert!(counts.reader.hits + counts.reader.misses > 0, "{counts:?}");
     // Let the first two segments expire, and then read with a new node.
-    world.pass(GRACE + 1);
-    scheduler.tend(GROUP, world.second);
-    while !scheduler.is_idle() {
-        world.turn(&mut scheduler, &mut random);
-    }
+    world.maintain(&mut scheduler, &mut random);
     assert_eq!(scheduler.counts().chores.expired, 2);
     let mut late = world.scheduler();
     let answer = world.lookup(&mut late, 3, &mut random);
@@ -309,21 +339,14 @@ fn an_object_that_is_gone_after_its_manifest_was_read_is_looked_for_anew() {
     let mut random = dice(3);
     let mut scheduler = world.scheduler();
     for nth in 0..8 {
-        assert!(scheduler.offer(upload(nth * 5 + 1, nth * 5 + 5)).is_ok());
-        while scheduler.next_ended().is_none() {
-            world.turn(&mut scheduler, &mut random);
-        }
+        world.offload(&mut scheduler, nth * 5 + 1, nth * 5 + 5);
     }
     let mut reader = world.scheduler();
     let answer = world.lookup(&mut reader, 1, &mut random);
     assert!(matches!(answer, Ok(Answer::Here(segment, _)) if segment.last == 5));
-    // The chores merge all eight segments and delete their objects.
+    // Store maintenance merges all eight segments and deletes their objects.
     for _ in 0..3 {
-        world.pass(GRACE + 1);
-        scheduler.tend(GROUP, world.second);
-        while !scheduler.is_idle() {
-            world.turn(&mut scheduler, &mut random);
-        }
+        world.maintain(&mut scheduler, &mut random);
     }
     assert_eq!(scheduler.counts().chores.joined, 8);
     let answer = world.lookup(&mut reader, 37, &mut random);
@@ -340,11 +363,8 @@ fn an_upload_that_nobody_goes_on_with_is_given_up() {
     let mut world = World::new(Faults::default(), 11, Policy::Keep);
     let mut random = dice(9);
     let large = |first: u64| SegmentUpload {
-        token: first,
-        group: GROUP,
-        first,
-        last: first + 4,
         file: Arc::new(vec![first as u8; 40 << 20]),
+        ..upload(first, first + 4)
     };
     let mut begun = |world: &mut World, first: u64| {
         let mut scheduler = world.scheduler();
@@ -355,10 +375,7 @@ fn an_upload_that_nobody_goes_on_with_is_given_up() {
             if let Some(changed) = scheduler.offloads().changed_resumes() {
                 known.clone_from(changed);
             }
-            if known
-                .values()
-                .any(|one: &cold::jobs::upload::Resume| one.parts.len() > 1)
-            {
+            if known.values().any(|one: &Resume| one.parts.len() > 1) {
                 return known;
             }
         }
@@ -369,13 +386,11 @@ fn an_upload_that_nobody_goes_on_with_is_given_up() {
     assert_eq!((known.len(), world.store.borrow().uploads_open()), (2, 2));
 
     let mut random = dice(19);
-    let tier = Tier::new(world.shared(), false, 1 << 30);
-    let offloads = Offloads::new(tier, Policy::Keep).with_resumes(known);
     let plan = Plan {
         grace: GRACE,
         ..Plan::usual()
     };
-    let mut scheduler = Scheduler::new(offloads, 1 << 20, plan);
+    let mut scheduler = world.resumed(known, plan);
     // The second file is offered again, so its upload continues.
     world.turn(&mut scheduler, &mut random);
     world.pass(GRACE - 10);
@@ -426,22 +441,17 @@ fn a_join_in_parts_goes_on_after_a_restart() {
     let mut world = World::new(Faults::default(), 9, Policy::Keep);
     let mut random = dice(9);
     let part = |nth: u64| SegmentUpload {
-        token: nth,
-        group: GROUP,
-        first: nth * 10 + 1,
-        last: nth * 10 + 10,
         file: Arc::new(vec![nth as u8; 5 << 20]),
+        ..upload(nth * 10 + 1, nth * 10 + 10)
     };
-    let new = |world: &mut World, resumes: &BTreeMap<Segment, cold::jobs::upload::Resume>| {
-        let tier = Tier::new(world.shared(), false, 1 << 30);
-        let offloads = Offloads::new(tier, Policy::Keep).with_resumes(resumes.clone());
+    let new = |world: &mut World, resumes: &Resumes| {
         let plan = Plan {
             grace: GRACE,
             every: 1,
             merge_bytes: 64 << 20,
             merge: Box::new(|files| Some(files.iter().flat_map(|file| file.to_vec()).collect())),
         };
-        Scheduler::new(offloads, 1 << 20, plan)
+        world.resumed(resumes.clone(), plan)
     };
     let mut resumes = BTreeMap::new();
     let mut scheduler = new(&mut world, &resumes);
@@ -458,9 +468,6 @@ fn a_join_in_parts_goes_on_after_a_restart() {
         scheduler = new(&mut world, &resumes);
         world.pass(2);
         scheduler.tend(GROUP, world.second);
-        let parts = |resumes: &BTreeMap<Segment, cold::jobs::upload::Resume>| -> usize {
-            resumes.values().map(|one| one.parts.len()).sum()
-        };
         let before = parts(&resumes);
         while !scheduler.is_idle() {
             scheduler.turn(0, world.second, 64 << 20, &mut random);
@@ -483,11 +490,8 @@ fn a_join_in_parts_goes_on_after_a_restart() {
 fn an_upload_in_parts_goes_on_after_a_restart() {
     let content: Arc<Vec<u8>> = Arc::new((0..40_u32 << 20).map(|at| (at >> 9) as u8).collect());
     let large = || SegmentUpload {
-        token: 1,
-        group: GROUP,
-        first: 1,
-        last: 5,
         file: Arc::clone(&content) as cold::jobs::upload::File,
+        ..upload(1, 5)
     };
     let mut world = World::new(Faults::default(), 9, Policy::Keep);
     let mut random = dice(9);
@@ -496,14 +500,9 @@ fn an_upload_in_parts_goes_on_after_a_restart() {
     let ended = 'lives: loop {
         lives += 1;
         assert!(lives < 100, "it never ends");
-        let tier = Tier::new(world.shared(), false, 1 << 30);
-        let offloads = Offloads::new(tier, Policy::Keep).with_resumes(resumes.clone());
-        let mut scheduler = Scheduler::new(offloads, 1 << 20, Plan::usual());
+        let mut scheduler = world.resumed(resumes.clone(), Plan::usual());
         assert!(scheduler.offer(large()).is_ok());
-        let before: usize = resumes
-            .values()
-            .map(|one: &cold::jobs::upload::Resume| one.parts.len())
-            .sum();
+        let before = parts(&resumes);
         loop {
             scheduler.turn(0, world.second, 64 << 20, &mut random);
             if let Some(changed) = scheduler.offloads().changed_resumes() {
@@ -512,8 +511,7 @@ fn an_upload_in_parts_goes_on_after_a_restart() {
             if let Some((_, ended)) = scheduler.next_ended() {
                 break 'lives ended;
             }
-            let now: usize = resumes.values().map(|one| one.parts.len()).sum();
-            if now > before {
+            if parts(&resumes) > before {
                 break;
             }
         }

@@ -10,13 +10,12 @@ use cold::jobs::JobError;
 use cold::jobs::sweep::Swept;
 use cold::jobs::upload::{File, Resume};
 use cold::manifest::ManifestError;
-use cold::name::{self, ContentHash, Segment};
-use cold::offload::{Offloads, Policy, SegmentUpload};
-use cold::scheduler::Scheduler;
+use cold::name::{self, Segment};
+use cold::offload::{Policy, SegmentUpload};
 use cold::store::memory::{Faults, Memory};
-use cold::tier::{Finished, JobId, Tier};
+use cold::tier::{Finished, JobId};
 
-use crate::driving::{Driven, GROUP, dice};
+use crate::driving::{Driven, GROUP, dice, segment_of};
 use crate::schedulers::{GRACE, World, file, upload};
 use crate::sharing::Shared;
 
@@ -29,43 +28,19 @@ fn sweep(driven: &mut Driven<Shared>) -> JobId {
 }
 
 fn swept(driven: &mut Driven<Shared>, id: JobId) -> Swept {
-    match driven.finish(id, &mut || {}) {
+    match driven.finish(id) {
         Ok(Finished::Swept(swept)) => swept,
         other => panic!("it sweeps: {other:?}"),
     }
 }
 
-/// Uploads these entries and returns the stored segment.
-fn store(world: &mut World, scheduler: &mut Scheduler<Shared>, first: u64, last: u64) -> Segment {
-    assert!(scheduler.offer(upload(first, last)).is_ok());
-    finish(world, scheduler)
-}
-
-fn finish(world: &World, scheduler: &mut Scheduler<Shared>) -> Segment {
-    let mut random = dice(3);
-    for _ in 0..10_000 {
-        world.turn(scheduler, &mut random);
-        if let Some((_, ended)) = scheduler.next_ended() {
-            return ended.expect("no faults").segment;
-        }
-    }
-    panic!("it never ends");
-}
-
 /// Uploads a segment without publishing it, like a writer that died in between.
 fn orphan(world: &mut World, first: u64, last: u64) -> Segment {
     let bytes = file(first, last);
-    let orphan = Segment {
-        group: GROUP,
-        first,
-        last,
-        bytes: bytes.len() as u64,
-        hash: ContentHash::of(&bytes),
-        copy: 0,
-    };
+    let orphan = segment_of(first, last, &bytes);
     let mut dead = Driven::new(world.shared(), false, 1);
     let id = dead.tier.upload(orphan, bytes, None).expect("idle");
-    dead.finish(id, &mut || {}).expect("no faults");
+    dead.finish(id).expect("no faults");
     orphan
 }
 
@@ -73,7 +48,7 @@ fn orphan(world: &mut World, first: u64, last: u64) -> Segment {
 fn begun() -> World {
     let mut world = World::new(Faults::default(), 5, Policy::Keep);
     let mut scheduler = world.scheduler();
-    store(&mut world, &mut scheduler, 1, 5);
+    world.offload(&mut scheduler, 1, 5);
     world
 }
 
@@ -92,7 +67,7 @@ fn what_is_named_while_a_sweep_stands_still_is_never_deleted() {
             let mut sweeper = Driven::new(world.shared(), false, 2);
             let id = sweep(&mut sweeper);
             (0..still).for_each(|_| sweeper.turn());
-            let segment = finish(&world, &mut writer);
+            let segment = world.finish(&mut writer);
             if sweeper.tier.counts().done == 0 {
                 deleted += swept(&mut sweeper, id).deleted;
             }
@@ -119,14 +94,14 @@ fn a_name_that_a_slow_sweep_knows_is_not_used_again() {
         let id = sweep(&mut quick);
         swept(&mut quick, id);
         let mut scheduler = world.scheduler();
-        let segment = store(&mut world, &mut scheduler, 6, 9);
+        let segment = world.offload(&mut scheduler, 6, 9);
         if slow.tier.counts().done == 0 {
             deleted_late += swept(&mut slow, late).deleted;
         }
         world.check(&format!("still after {still} turns"));
         // An object that the store lost is stored again by a node that still has the file.
         world.store.borrow_mut().lose(&segment.object());
-        let again = store(&mut world, &mut scheduler, 6, 9);
+        let again = world.offload(&mut scheduler, 6, 9);
         assert_ne!(again.copy, segment.copy);
         world.check("after the loss");
     }
@@ -141,11 +116,8 @@ fn an_upload_that_is_gone_on_with_after_the_grace_is_not_deleted() {
     let mut random = dice(9);
     let content = Arc::new(vec![7_u8; 17 << 20]);
     let large = || SegmentUpload {
-        token: 1,
-        group: GROUP,
-        first: 6,
-        last: 9,
         file: Arc::clone(&content) as File,
+        ..upload(6, 9)
     };
     let mut first = world.scheduler();
     assert!(first.offer(large()).is_ok());
@@ -157,19 +129,17 @@ fn an_upload_that_is_gone_on_with_after_the_grace_is_not_deleted() {
         }
     }
     world.pass(2 * GRACE);
-    let tier = Tier::new(world.shared(), false, 1 << 30);
-    let offloads = Offloads::new(tier, Policy::Keep).with_resumes(resumes);
-    let mut second = Scheduler::new(offloads, 1 << 20, Plan::usual());
+    let mut second = world.resumed(resumes, Plan::usual());
     assert!(second.offer(large()).is_ok());
     while world.store.borrow().tasks_done("complete") == 0 {
         world.turn(&mut second, &mut random);
     }
     // The object exists, is not yet referenced, and looks older than the grace period. Another
-    // node, whose clock is correct, sweeps at this moment.
+    // node, whose clock is correct, sweeps at this instant.
     let mut sweeper = Driven::new(world.shared(), false, 2);
     let id = sweeper.tier.sweep(GROUP, world.second, GRACE);
     assert_eq!(swept(&mut sweeper, id.expect("idle")).deleted, 1);
-    let segment = finish(&world, &mut second);
+    let segment = world.finish(&mut second);
     assert_eq!(world.store.borrow().tasks_done("begin"), 2, "stored anew");
     let id = sweep(&mut sweeper);
     assert_eq!(swept(&mut sweeper, id).deleted, 0);
@@ -183,7 +153,7 @@ fn nothing_is_deleted_under_a_manifest_that_lacks_edits_or_is_not_there() {
     let fill = || {
         let mut driven = Driven::new(Memory::new(), false, 1);
         for nth in 0..12 {
-            driven.offload(nth, 100).expect("no faults");
+            driven.offload(nth, 100);
         }
         driven
     };
@@ -195,8 +165,7 @@ fn nothing_is_deleted_under_a_manifest_that_lacks_edits_or_is_not_there() {
     for lost in 1..=12 {
         let mut driven = fill();
         driven.tier.store().lose(&name::edit(GROUP, lost));
-        let id = driven.tier.sweep(GROUP, FAR, 0).expect("idle");
-        if let Err(JobError::Manifest { name, error }) = driven.finish(id, &mut || {}) {
+        if let Err(JobError::Manifest { name, error }) = driven.sweep(FAR, 0) {
             let missing = (name::edit(GROUP, lost), ManifestError::Missing);
             assert_eq!((name, error), missing);
             told += 1;
@@ -210,27 +179,21 @@ fn nothing_is_deleted_under_a_manifest_that_lacks_edits_or_is_not_there() {
     for number in 1..=12 {
         driven.tier.store().lose(&name::edit(GROUP, number));
     }
-    let id = driven.tier.sweep(GROUP, FAR, 0).expect("idle");
-    assert!(driven.finish(id, &mut || {}).is_ok());
+    assert!(driven.sweep(FAR, 0).is_ok());
     assert_eq!(segments(&mut driven), 12, "no manifest, no sweep");
 }
 
 #[test]
 fn an_object_that_may_not_be_deleted_keeps_no_other_and_is_given_up_once() {
     let mut driven = Driven::new(Memory::new(), false, 1);
-    driven.offload(0, 100).expect("no faults");
+    driven.offload(0, 100);
     for nth in 1..12 {
         driven.tier.store().lock_seconds = if matches!(nth, 6 | 7) { 1_000 } else { 0 };
-        let (segment, content) = crate::driving::file(nth, 100);
-        let id = driven.tier.upload(segment, content, None).expect("idle");
-        driven.finish(id, &mut || {}).expect("no faults");
+        driven.upload(nth, 100).expect("no faults");
     }
     let mut sweep = || {
-        let id = driven.tier.sweep(GROUP, FAR, 0).expect("idle");
-        match driven.finish(id, &mut || {}) {
-            Ok(Finished::Swept(swept)) => (swept.deleted, swept.locked),
-            other => panic!("{other:?}"),
-        }
+        let swept = driven.sweep(FAR, 0).expect("no faults");
+        (swept.deleted, swept.locked)
     };
     assert_eq!((sweep(), sweep(), sweep()), ((9, 2), (0, 2), (0, 2)));
     let edits = driven.tier.store().objects();

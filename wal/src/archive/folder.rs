@@ -637,7 +637,9 @@ fn written(
     state: &Arc<FolderState>,
     partials: &mut Partials,
     leaving: &mut Departures,
-    (name, place, is_made): (Name, Place, bool),
+    name: Name,
+    place: Place,
+    is_made: bool,
     append: impl FnOnce(Partial) -> io::Result<Partial>,
 ) -> Option<Completion> {
     let key = (Arc::as_ptr(state) as usize, name);
@@ -673,7 +675,7 @@ fn perform(
     match command {
         Command::Write(name, piece, place) => {
             let append = |partial: Partial| partial.append(&piece, place.is_last);
-            let answer = written(state, partials, leaving, (name, place, false), append);
+            let answer = written(state, partials, leaving, name, place, false, append);
             state.waiting.fetch_sub(piece.len(), Ordering::AcqRel);
             answer
         }
@@ -683,7 +685,7 @@ fn perform(
                 let step = move || partial.append(&piece, place.is_last);
                 idle.run(|| state.hurries(), step)
             };
-            let answer = written(state, partials, leaving, (name, place, false), append);
+            let answer = written(state, partials, leaving, name, place, false, append);
             state.waiting.fetch_sub(bytes, Ordering::AcqRel);
             answer
         }
@@ -692,7 +694,7 @@ fn perform(
                 let step = move || partial.append(&piece.bytes, place.is_last);
                 idle.run(|| state.hurries(), step)
             };
-            written(state, partials, leaving, (name, place, true), append)
+            written(state, partials, leaving, name, place, true, append)
         }
         Command::Abandon(name) | Command::AbandonMade(name) => {
             let is_made = matches!(command, Command::AbandonMade(_));
@@ -725,7 +727,7 @@ fn perform(
         Command::Read(name, offset, bytes, token)
         | Command::ReadSome(name, offset, bytes, token) => {
             let may_end = matches!(command, Command::ReadSome(..));
-            let read = read(state, name, (offset, bytes), may_end);
+            let read = read(state, name, offset, bytes, may_end);
             Some(Completion::Read(token, read.map_err(|error| fault(&error))))
         }
     }
@@ -890,7 +892,8 @@ fn unless_missing(removed: io::Result<()>) -> Result<(), ArchiveError> {
 fn read(
     state: &FolderState,
     name: Name,
-    (offset, bytes): (u64, usize),
+    offset: u64,
+    bytes: usize,
     may_end: bool,
 ) -> io::Result<Bytes> {
     let within = |length: u64| match may_end {
@@ -967,6 +970,14 @@ mod tests {
             found
         }
 
+        /// Waits like `ends`, and returns the contents of the one file that was finished.
+        fn finished(&mut self, commands: usize) -> Contents {
+            match &self.ends(commands)[..] {
+                [Completion::Finished(NAME, contents)] => Arc::clone(contents),
+                other => panic!("{other:?}"),
+            }
+        }
+
         fn files(&self) -> Vec<String> {
             let entries = fs::read_dir(self.folder.path().join("archive")).expect("a folder");
             let names = entries.map(|entry| entry.expect("an entry").file_name());
@@ -983,10 +994,7 @@ mod tests {
         assert!(bench.ends(1).is_empty());
         assert_eq!(bench.files(), [format!("{NAME}.partial")]);
         bench.write(b"two", false, true);
-        let ends = bench.ends(1);
-        let [Completion::Finished(NAME, contents)] = &ends[..] else {
-            panic!("{ends:?}")
-        };
+        let contents = bench.finished(1);
         assert_eq!(contents.as_ref().as_ref(), b"one two");
         assert_eq!(bench.files(), [NAME.to_string()]);
         assert_eq!(bench.archive.list_now(), Ok(vec![(NAME, 7)]));
@@ -1029,10 +1037,7 @@ mod tests {
             let waiting = bench.archive.state.waiting.load(Ordering::Acquire);
             assert!(hurries || waiting <= LEISURE_BYTES_MAX, "{waiting}");
         }
-        let ends = bench.ends(40);
-        let [Completion::Finished(NAME, contents)] = &ends[..] else {
-            panic!("{ends:?}")
-        };
+        let contents = bench.finished(40);
         assert!(contents.as_ref().as_ref() == whole);
     }
 
@@ -1044,15 +1049,9 @@ mod tests {
             .chunks(PIECE_BYTES_MAX)
             .enumerate()
             .for_each(|(nth, piece)| bench.write(piece, nth == 0, nth == 1));
-        let ends = bench.ends(2);
-        let [Completion::Finished(NAME, old)] = &ends[..] else {
-            panic!("{ends:?}")
-        };
+        let old = bench.finished(2);
         bench.write(b"newer", true, true);
-        let ends = bench.ends(1);
-        let [Completion::Finished(NAME, new)] = &ends[..] else {
-            panic!("{ends:?}")
-        };
+        let new = bench.finished(1);
         // This read would fail if the old file had been truncated while it is mapped.
         assert_eq!(old.as_ref().as_ref(), &older[..]);
         assert_eq!(new.as_ref().as_ref(), b"newer");
@@ -1169,10 +1168,7 @@ mod tests {
         bench.archive.make(0, NAME, of(3, usize::MAX));
         bench.archive.abandon(0, NAME);
         bench.archive.make(0, NAME, of(4, 2));
-        let ends = bench.ends(2);
-        let [Completion::Finished(NAME, anew)] = &ends[..] else {
-            panic!("{ends:?}")
-        };
+        let anew = bench.finished(2);
         assert_eq!(anew.as_ref().as_ref(), &[4; 600 << 10][..]);
         assert_eq!(one.as_ref().as_ref().first(), Some(&1));
     }

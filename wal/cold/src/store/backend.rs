@@ -1,10 +1,10 @@
 //! Passes a task to a folder or a bucket, under a deadline.
 
-use super::asked::Asked;
 use super::bucket::BucketClient;
 use super::deadline::{Deadlines, STALL};
 use super::folder::Folder;
 use super::remote::OpenError;
+use super::task_summary::Asked;
 use super::{Outcome, StoreError, Task};
 use crate::limits::{LIST_MAX, list_max};
 use crate::location::Location;
@@ -54,7 +54,7 @@ impl Backend {
         };
         match self.deadlines.watch(&asked.name, perform).await {
             Ok(Ok(Outcome::Listed(mut found, _))) => {
-                // Each place lists until it has more objects than fit, or none are left.
+                // Each backend lists until it has more objects than fit, or none are left.
                 let has_more = found.len() > most;
                 found.truncate(most);
                 Ok(Outcome::Listed(found, has_more))

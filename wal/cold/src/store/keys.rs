@@ -1,4 +1,4 @@
-//! Answers the tasks for data keys, with few calls to a key service.
+//! Performs the tasks for data keys, with few calls to a key service.
 //!
 //! - With a key file, each object gets a key from the provider. With a key service, the keys of
 //!   objects are [derived](crate::key::derived) from a parent key, which is replaced every hour.
@@ -21,7 +21,7 @@ use crate::key::{DataKey, KeyError, KeyKeeper, WrappedKey, derived};
 use crate::object::read_head;
 use crate::rewrap;
 
-/// The time for which a key from a key service is used without asking the service again.
+/// The time for which a key from a key service is used without calling the service again.
 const LIFETIME: Duration = Duration::from_secs(3_600);
 
 /// The time for which a parent key stays in use after an object was stored with it.
@@ -129,7 +129,7 @@ impl Keys {
         if let Some(key) = self.opened.get(&parent, Instant::now()) {
             return Ok(derived::open(key, wrapped));
         }
-        // All forms of one rotation are under the same key, so they spare a service its calls.
+        // All forms of one rotation are under the same key, so they need fewer calls to a service.
         let mut rewrapped = None;
         if self.is_service {
             match self.open_rewrapped(store, &parent).await {
@@ -180,7 +180,8 @@ impl Keys {
         without_key
     }
 
-    /// Calls the provider on another thread. A call that hangs keeps its turn, so it is the only one.
+    /// Calls the provider on another thread. A call that hangs keeps the lock, so no other call
+    /// starts.
     async fn call<T: Send + 'static>(
         &self,
         call: impl FnOnce(&mut Cached) -> Result<T, KeyError> + Send + 'static,
@@ -242,7 +243,7 @@ mod tests {
     use crate::name::{ContentHash, Segment};
     use crate::object::Encoder;
 
-    fn start_of((key, wrapped): (DataKey, WrappedKey)) -> bytes::Bytes {
+    fn start_of(key: &DataKey, wrapped: &WrappedKey) -> bytes::Bytes {
         let segment = Segment {
             group: 1,
             first: 1,
@@ -251,7 +252,7 @@ mod tests {
             hash: ContentHash::of(&[]),
             copy: 0,
         };
-        let pieces = Encoder::new(&segment, Some((&key, &wrapped))).finish();
+        let pieces = Encoder::new(&segment, Some((key, wrapped))).finish();
         pieces[0].clone()
     }
 
@@ -265,11 +266,12 @@ mod tests {
             until: made + BEFORE_STORED,
         });
         let other = derived::generate(&DataKey([2; 32]), &WrappedKey(b"other".to_vec()));
-        keys.stored_at(&start_of(other.unwrap()), made);
+        let (key, wrapped) = other.unwrap();
+        keys.stored_at(&start_of(&key, &wrapped), made);
         assert!(keys.derive(made + BEFORE_STORED).is_none());
         let mut now = made;
-        while let Some(key) = keys.derive(now) {
-            keys.stored_at(&start_of(key), now);
+        while let Some((key, wrapped)) = keys.derive(now) {
+            keys.stored_at(&start_of(&key, &wrapped), now);
             assert!(keys.derive(now + AFTER_STORED).is_none());
             now += Duration::from_secs(60);
         }
