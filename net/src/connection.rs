@@ -265,7 +265,7 @@ impl Connection {
         is_full: &dyn Fn() -> bool,
     ) -> Result<Arrival, Refusal> {
         self.pass.map_or(Ok(()), |pass| pass.check_hello(&hello))?;
-        let versions = match hello.role {
+        let (min, max) = match hello.role {
             Role::Peer => levels_from(demands.level),
             Role::Client if hello.version_max == u16::from(LEVEL_OF_NAMES) => {
                 (VERSION_MIN, hello.version_max)
@@ -276,7 +276,7 @@ impl Connection {
             let is_known = context.members.binary_search(&node).is_ok();
             (is_known || node > 0 && hello.may_be_stranger()) && !demands.removed.contains(&node)
         };
-        let welcome = hello.answer_demanding(&context.identity, is_member, versions)?;
+        let welcome = hello.answer_demanding(&context.identity, is_member, min, max)?;
         let is_rival = |&(node, incarnation): &(u32, u64)| {
             node == hello.node && incarnation != hello.incarnation
         };

@@ -254,7 +254,7 @@ impl Hello {
         own: &Identity,
         is_member: impl FnOnce(u32) -> bool,
     ) -> Result<Welcome, Refusal> {
-        self.answer_demanding(own, is_member, (VERSION_MIN, VERSION_MAX))
+        self.answer_demanding(own, is_member, VERSION_MIN, VERSION_MAX)
     }
 
     /// Acts as `answer`, but accepts only versions from `min` to `max`.
@@ -262,7 +262,8 @@ impl Hello {
         &self,
         own: &Identity,
         is_member: impl FnOnce(u32) -> bool,
-        (min, max): (u16, u16),
+        min: u16,
+        max: u16,
     ) -> Result<Welcome, Refusal> {
         if self.cluster != own.cluster {
             return Err(Refusal::WrongCluster(own.cluster));
@@ -449,98 +450,45 @@ mod tests {
 
     #[test]
     fn the_acceptor_refuses_by_name() {
-        let check = |hello, refusal| assert_eq!(answer(hello), Err(refusal));
+        let check = |change: fn(&mut Hello), refusal| {
+            let mut hello = hello();
+            change(&mut hello);
+            assert_eq!(answer(hello), Err(refusal));
+        };
+        let version = Refusal::UnknownVersion { min: 1, max: 1 };
+        let core = Refusal::WrongCore { core: 1, cores: 4 };
+        check(|it| it.cluster = 5, Refusal::WrongCluster(0xC1));
+        check(|it| (it.version_min, it.version_max) = (2, 9), version);
+        check(|it| (it.version_min, it.version_max) = (0, 0), version);
+        check(|it| it.node = 9, Refusal::UnknownNode(9));
+        check(|it| it.layout_digest = 1, Refusal::LayoutDiffers(0xD1));
+        check(|it| it.core = 0, core);
+        check(|it| it.cores = 2, core);
+        check(|it| it.expected = 3, Refusal::NotExpected(2));
+        check(|it| it.node = 3, Refusal::NotExpected(2));
         check(
-            Hello {
-                cluster: 5,
-                ..hello()
-            },
-            Refusal::WrongCluster(0xC1),
+            |it| *it = Hello::from_peer(&own(), 2),
+            Refusal::SelfConnection,
         );
-        check(
-            Hello {
-                version_min: 2,
-                version_max: 9,
-                ..hello()
-            },
-            Refusal::UnknownVersion { min: 1, max: 1 },
-        );
-        check(
-            Hello {
-                version_min: 0,
-                version_max: 0,
-                ..hello()
-            },
-            Refusal::UnknownVersion { min: 1, max: 1 },
-        );
-        check(Hello { node: 9, ..hello() }, Refusal::UnknownNode(9));
-        check(
-            Hello {
-                layout_digest: 1,
-                ..hello()
-            },
-            Refusal::LayoutDiffers(0xD1),
-        );
-        check(
-            Hello { core: 0, ..hello() },
-            Refusal::WrongCore { core: 1, cores: 4 },
-        );
-        check(
-            Hello {
-                cores: 2,
-                ..hello()
-            },
-            Refusal::WrongCore { core: 1, cores: 4 },
-        );
-        check(
-            Hello {
-                expected: 3,
-                ..hello()
-            },
-            Refusal::NotExpected(2),
-        );
-        check(Hello { node: 3, ..hello() }, Refusal::NotExpected(2));
-        check(Hello::from_peer(&own(), 2), Refusal::SelfConnection);
-        check(Hello { node: 2, ..hello() }, Refusal::duplicate(2));
+        check(|it| it.node = 2, Refusal::duplicate(2));
     }
 
     #[test]
     fn the_dialer_refuses_by_name() {
-        let welcome = answer(hello()).expect("all matches");
-        let check = |welcome: Welcome, refusal| assert_eq!(welcome.check(&hello()), Err(refusal));
+        let check = |change: fn(&mut Welcome), refusal| {
+            let mut welcome = answer(hello()).expect("all matches");
+            change(&mut welcome);
+            assert_eq!(welcome.check(&hello()), Err(refusal));
+        };
+        check(|it| it.cluster = 5, Refusal::WrongCluster(0xC1));
         check(
-            Welcome {
-                cluster: 5,
-                ..welcome
-            },
-            Refusal::WrongCluster(0xC1),
-        );
-        check(
-            Welcome {
-                version: 2,
-                ..welcome
-            },
+            |it| it.version = 2,
             Refusal::UnknownVersion { min: 1, max: 1 },
         );
-        check(
-            Welcome {
-                codec: Codec::Lz4,
-                ..welcome
-            },
-            Refusal::Malformed(0),
-        );
-        check(Welcome { node: 1, ..welcome }, Refusal::SelfConnection);
-        check(Welcome { node: 3, ..welcome }, Refusal::NotExpected(1));
-        check(
-            Welcome { core: 0, ..welcome },
-            Refusal::WrongCore { core: 1, cores: 4 },
-        );
-        check(
-            Welcome {
-                layout_digest: 1,
-                ..welcome
-            },
-            Refusal::LayoutDiffers(0xD1),
-        );
+        check(|it| it.codec = Codec::Lz4, Refusal::Malformed(0));
+        check(|it| it.node = 1, Refusal::SelfConnection);
+        check(|it| it.node = 3, Refusal::NotExpected(1));
+        check(|it| it.core = 0, Refusal::WrongCore { core: 1, cores: 4 });
+        check(|it| it.layout_digest = 1, Refusal::LayoutDiffers(0xD1));
     }
 }

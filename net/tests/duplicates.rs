@@ -15,27 +15,18 @@ fn with_second_process() -> World {
         .node(2)
         .change_peers(PeerChange::KeepIncumbents(SECOND));
     world.run(SECOND / 10);
-    let second = TransportConfig {
+    world.add(TransportConfig {
         incarnation: 777,
         listen: MemoryNetwork::address(9, 0),
         ..config(1, 2)
-    };
-    world.nodes.push(world.network.join(second).ok());
+    });
     world
 }
 
 /// Runs the world while the first process of node 1 sends heartbeats.
 fn run_with_heartbeats(world: &mut World, seconds: u64) {
     for beat in 0..10 * seconds {
-        let connection = world
-            .node(1)
-            .endpoint()
-            .peer(2)
-            .expect("it stays connected");
-        world
-            .node(1)
-            .send(connection, envelope(beat, 0))
-            .expect("room");
+        world.send(1, 2, envelope(beat, 0));
         world.run(100 * MILLISECOND);
     }
 }

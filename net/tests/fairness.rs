@@ -5,17 +5,12 @@ use std::net::IpAddr;
 
 use net::config::TransportConfig;
 use net::endpoint::{Endpoint, Order};
-use net::frame::{Codec, Kind};
-use net::handshake::Hello;
 use net::limits::{HOARD_IDLE_NS, KIB, Limits, MIB};
 use net::refusal::Refusal;
-use net::request::RequestHead;
-use net::transport::{ConnectionId, Outgoing};
+use net::transport::ConnectionId;
 
-use crate::sockets::bytes_of;
-use crate::world::{CLUSTER, bulk, config};
+use crate::world::{CLUSTER, SECOND, bulk, bytes_of, client_hello, config, request_frame};
 
-const SECOND: u64 = 1_000_000_000;
 const FULL: Refusal = Refusal::TooManyConnections(0);
 
 fn endpoint(limits: Limits) -> Endpoint {
@@ -46,8 +41,7 @@ fn say(endpoint: &mut Endpoint, id: ConnectionId, bytes: &[u8], now: u64) -> usi
 /// Connects a client from the address 10.0.0.`last`, and sends its HELLO.
 fn client(endpoint: &mut Endpoint, last: u8) -> ConnectionId {
     let id = endpoint.accept(from(last), 0).expect("there is a place");
-    let hello = bytes_of(Hello::from_client(CLUSTER, Codec::None).encode());
-    say(endpoint, id, &hello, 0);
+    say(endpoint, id, &client_hello(), 0);
     id
 }
 
@@ -109,14 +103,7 @@ fn half_a_frame_keeps_no_buffer_from_others() {
         client_pool_bytes_max: 2 * MIB + 300 * KIB,
         ..Limits::default()
     });
-    let body = bulk(1, 1000 * KIB);
-    let request = bytes_of(Outgoing {
-        kind: Kind::REQUEST,
-        head: RequestHead::default().encode().to_vec(),
-        bulk_crc: net::checksum::crc(&body),
-        bulk: vec![body],
-        token: 0,
-    });
+    let request = bytes_of(CLUSTER, request_frame(bulk(1, 1000 * KIB)));
     let hoarders = [1, 1].map(|last| client(&mut endpoint, last));
     let honest = client(&mut endpoint, 2);
     for id in hoarders {

@@ -12,11 +12,12 @@ use net::handshake::{Hello, Identity};
 use net::inbound::Inbound;
 use net::inspect::{InspectHead, ReportHead, Topic};
 use net::limits::{FrameLimits, MIB};
-use net::outbound::Outbound;
 use net::pool::Pool;
 use net::refusal::Refusal;
 use net::request::{Consistency, ReplyHead, RequestHead, Status};
 use net::transport::{Frame, Outgoing};
+
+use crate::world::bytes_of;
 
 const CLUSTER: u64 = 0x0102_0304_0506_0708;
 const HEADER_BYTES: usize = 64;
@@ -139,12 +140,6 @@ fn examples() -> Vec<(&'static str, Outgoing)> {
     ]
 }
 
-fn encode(frame: Outgoing) -> Vec<u8> {
-    let mut outbound = Outbound::new(CLUSTER, FrameLimits::PEER, MIB, 1);
-    outbound.push(frame).expect("an empty queue takes a frame");
-    outbound.next_chunk().to_vec()
-}
-
 fn decode(bytes: &[u8]) -> Frame {
     let mut inbound = Inbound::new(Pool::new(MIB), FrameLimits::PEER, CLUSTER);
     inbound.space().expect("room")[..bytes.len()].copy_from_slice(bytes);
@@ -190,7 +185,7 @@ fn hidden(name: &str) -> usize {
 #[test]
 fn the_page_shows_what_the_code_writes() {
     for (name, frame) in examples() {
-        let dump = dump(&encode(frame));
+        let dump = dump(&bytes_of(CLUSTER, frame));
         let lines: Vec<_> = dump.split_inclusive('\n').skip(hidden(name) / 16).collect();
         assert_eq!(shown(name), lines.concat(), "{name}");
     }
@@ -204,7 +199,7 @@ fn what_the_page_shows_is_read_back() {
             .lines()
             .flat_map(|line| line.split_whitespace().skip(1));
         let hex: String = groups.collect();
-        let mut bytes = encode(frame.clone())[..hidden(name)].to_vec();
+        let mut bytes = bytes_of(CLUSTER, frame.clone())[..hidden(name)].to_vec();
         let pairs = (0..hex.len()).step_by(2).map(|at| &hex[at..at + 2]);
         bytes.extend(pairs.map(|byte| u8::from_str_radix(byte, 16).expect("two digits")));
         let read = decode(&bytes);

@@ -7,6 +7,7 @@ use std::cell::Cell;
 
 use net::fuzz::{check_certificate, check_envelope, check_head, check_stream};
 use proptest::prelude::*;
+use proptest::test_runner::TestRunner;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
@@ -24,10 +25,19 @@ fn any_length() -> impl Strategy<Value = Vec<u8>> {
     proptest::collection::vec(any::<u8>(), 0..200)
 }
 
+/// Runs `check` on 4,000 inputs, and returns the sum of its results.
+fn count_accepted<S: Strategy>(inputs: &S, check: impl Fn(S::Value) -> usize) -> usize {
+    let accepted = Cell::new(0);
+    let result = TestRunner::new(cases(4000)).run(inputs, |input| {
+        accepted.set(accepted.get() + check(input));
+        Ok(())
+    });
+    result.expect("no case fails");
+    accepted.get()
+}
+
 #[test]
 fn accepted_heads_are_canonical() {
-    let accepted = Cell::new(0);
-    let config = cases(4000);
     let lengths = prop_oneof![
         bytes(16),
         bytes(32),
@@ -36,13 +46,7 @@ fn accepted_heads_are_canonical() {
         bytes(64),
         any_length()
     ];
-    proptest::test_runner::TestRunner::new(config)
-        .run(&lengths, |head| {
-            accepted.set(accepted.get() + check_head(&head));
-            Ok(())
-        })
-        .expect("no case fails");
-    let accepted = accepted.get();
+    let accepted = count_accepted(&lengths, |head| check_head(&head));
     assert!(
         accepted > 100,
         "{accepted} heads were accepted: the test reaches what it tests"
@@ -51,8 +55,6 @@ fn accepted_heads_are_canonical() {
 
 #[test]
 fn accepted_envelopes_are_canonical() {
-    let accepted = Cell::new(0);
-    let config = cases(4000);
     // Generate an entry count and entries whose lengths are only sometimes consistent.
     let length = || prop_oneof![4 => Just(0u32), 2 => 1..20u32, 1 => any::<u32>()];
     let entry = (any::<u64>(), length(), length(), 0..3usize);
@@ -62,35 +64,29 @@ fn accepted_envelopes_are_canonical() {
         0..30usize,
         any::<[u8; 32]>(),
     );
-    proptest::test_runner::TestRunner::new(config)
-        .run(&parts, |(count, entries, bulk_len, heartbeat)| {
-            let honest = count == 0;
-            let mut head = heartbeat.to_vec();
-            let count = if honest { entries.len() as u32 } else { count };
-            head.extend(count.to_le_bytes());
-            head.extend([0; 12]);
-            let mut bulk_sum = 0;
-            for (group, message_len, entry_bulk_len, blocks) in entries {
-                head.extend(group.to_le_bytes());
-                head.extend(message_len.to_le_bytes());
-                head.extend(entry_bulk_len.to_le_bytes());
-                let message_len = if honest {
-                    message_len as usize % 1000
-                } else {
-                    blocks * 16
-                };
-                head.extend(vec![7; message_len]);
-                head.resize(head.len().next_multiple_of(16), 0);
-                bulk_sum += entry_bulk_len as usize % 1000;
-            }
-            let bulk_len = if honest { bulk_sum } else { bulk_len };
-            accepted.set(
-                accepted.get() + usize::from(check_envelope(head.into(), vec![9; bulk_len].into())),
-            );
-            Ok(())
-        })
-        .expect("no case fails");
-    let accepted = accepted.get();
+    let accepted = count_accepted(&parts, |(count, entries, bulk_len, heartbeat)| {
+        let honest = count == 0;
+        let mut head = heartbeat.to_vec();
+        let count = if honest { entries.len() as u32 } else { count };
+        head.extend(count.to_le_bytes());
+        head.extend([0; 12]);
+        let mut bulk_sum = 0;
+        for (group, message_len, entry_bulk_len, blocks) in entries {
+            head.extend(group.to_le_bytes());
+            head.extend(message_len.to_le_bytes());
+            head.extend(entry_bulk_len.to_le_bytes());
+            let message_len = if honest {
+                message_len as usize % 1000
+            } else {
+                blocks * 16
+            };
+            head.extend(vec![7; message_len]);
+            head.resize(head.len().next_multiple_of(16), 0);
+            bulk_sum += entry_bulk_len as usize % 1000;
+        }
+        let bulk_len = if honest { bulk_sum } else { bulk_len };
+        usize::from(check_envelope(head.into(), vec![9; bulk_len].into()))
+    });
     assert!(
         accepted > 100,
         "{accepted} envelopes were accepted: the test reaches what it tests"
@@ -129,7 +125,7 @@ fn handshake_messages_are_read_alike_however_they_are_split() {
         Just(vec![24, 0, 0, 1]),
         byte.prop_map(|byte| vec![byte])
     ];
-    proptest::test_runner::TestRunner::new(cases(2000))
+    TestRunner::new(cases(2000))
         .run(&proptest::collection::vec(piece, 0..5), |pieces| {
             // The comparison is one of the assertions in this function.
             assert!(!check_certificate(&pieces.concat()));
@@ -145,20 +141,15 @@ fn any_bytes_in_a_certificate_are_read_or_refused() {
     assert!(check_certificate(&good));
     let edit = (any::<proptest::sample::Index>(), any::<u8>());
     let edits = proptest::collection::vec(edit, 1..4);
-    let config = cases(4000);
-    let accepted = Cell::new(0);
-    proptest::test_runner::TestRunner::new(config)
-        .run(&edits, |edits| {
-            let mut bytes = good.to_vec();
-            for (at, byte) in edits {
-                let at = at.index(bytes.len());
-                bytes[at] = byte;
-            }
-            accepted.set(accepted.get() + usize::from(check_certificate(&bytes)));
-            Ok(())
-        })
-        .expect("no case fails");
+    let accepted = count_accepted(&edits, |edits| {
+        let mut bytes = good.to_vec();
+        for (at, byte) in edits {
+            let at = at.index(bytes.len());
+            bytes[at] = byte;
+        }
+        usize::from(check_certificate(&bytes))
+    });
     // Many altered certificates still parse, because much of a certificate is its key and
     // signature, which only a handshake verifies.
-    assert!((1000..4000).contains(&accepted.get()), "{accepted:?}");
+    assert!((1000..4000).contains(&accepted), "{accepted}");
 }

@@ -2,13 +2,12 @@
 //! old.
 
 use net::handshake::Hello;
-use net::limits::{FrameLimits, HEADER_BYTES, MIB};
-use net::outbound::Outbound;
+use net::limits::HEADER_BYTES;
 use net::refusal::Refusal;
 use net::transport::memory::MemoryNetwork;
 use net::transport::{PeerChange, Transport};
 
-use crate::world::{CLUSTER, SECOND, World, config};
+use crate::world::{CLUSTER, SECOND, World, bytes_of, config};
 
 fn meet(world: &mut World, node: u32, other: u32) {
     world
@@ -22,7 +21,7 @@ fn it_is_enough_that_one_of_two_knows_the_other_until_one_is_refused() {
         let mut world = World::new(seed, 1);
         let mut alone = config(2, 2);
         alone.peers.clear();
-        world.nodes.push(world.network.join(alone).ok());
+        world.add(alone);
         knowing
             .iter()
             .for_each(|&(node, other)| meet(&mut world, node, other));
@@ -47,9 +46,7 @@ fn an_older_program_is_a_peer_until_the_level_is_raised() {
     let greet = |world: &mut World| {
         let [from, to] = [1, 2].map(|node| MemoryNetwork::address(node, 0));
         let mut stream = world.network.connect(from, to).expect("it listens");
-        let mut outbound = Outbound::new(CLUSTER, FrameLimits::HANDSHAKE, MIB, 1);
-        outbound.push(hello.encode()).expect("room");
-        stream.write(outbound.next_chunk());
+        stream.write(&bytes_of(CLUSTER, hello.encode()));
         world.run(SECOND / 10);
         stream
     };

@@ -8,7 +8,6 @@ use net::frame::{Codec, FrameError, HEADER_CRC_AT, Header, Kind};
 use net::handshake::{Hello, Identity};
 use net::inspect::{InspectHead, Topic};
 use net::limits::{FrameLimits, Limits, MIB};
-use net::outbound::Outbound;
 use net::pool::Pool;
 use net::refusal::Refusal;
 use net::request::{ReplyHead, RequestHead, Status};
@@ -35,19 +34,16 @@ fn client(world: &World, number: u16) -> MemoryStream {
         .expect("node 1 listens")
 }
 
-/// Returns the bytes that a connection of `cluster` would send for these frames.
-fn stream_of(cluster: u64, frames: impl IntoIterator<Item = Outgoing>) -> Vec<u8> {
-    let mut outbound = Outbound::new(cluster, FrameLimits::PEER, 64 * MIB, 1000);
-    let mut bytes = Vec::new();
-    for frame in frames {
-        outbound.push(frame).expect("room");
-        while !outbound.is_empty() {
-            let chunk = outbound.next_chunk().len();
-            bytes.extend_from_slice(outbound.next_chunk());
-            outbound.wrote(chunk);
-        }
+fn identity(node: u32, incarnation: u64) -> Identity {
+    Identity {
+        cluster: CLUSTER,
+        node,
+        core: 0,
+        cores: 1,
+        incarnation,
+        layout_digest: 0xD1,
+        codec: Codec::None,
     }
-    bytes
 }
 
 /// Sends raw `bytes` to node 1. Returns the error that a client would see, and whether the node
@@ -86,16 +82,11 @@ fn a_pair_has_one_connection_and_frames_go_both_ways() {
     assert_eq!(world.story(2), ["opened 1 of 100", "opened 3 of 300"]);
     assert_eq!(world.story(3), ["opened 1 of 100", "opened 2 of 200"]);
     for (from, to, sequence) in [(1, 2, 1), (2, 1, 2), (3, 1, 3), (1, 3, 4)] {
-        let connection = world.node(from).endpoint().peer(to).expect("open");
-        let token = sequence + 10;
-        let sent = world.node(from).send(
-            connection,
-            Outgoing {
-                token,
-                ..envelope(sequence, 100_000)
-            },
-        );
-        assert_eq!(sent, Ok(()));
+        let frame = Outgoing {
+            token: sequence + 10,
+            ..envelope(sequence, 100_000)
+        };
+        world.send(from, to, frame);
     }
     world.run(10 * MILLISECOND);
     let sorted = |mut story: Vec<String>| {
@@ -116,13 +107,10 @@ fn traffic(seed: u64, link: Link, codec: Codec) -> (Vec<String>, u64) {
     let mut world = World::new(seed, 0);
     world.network.set_links(link);
     for node in 1..=3 {
-        let config = TransportConfig {
+        world.add(TransportConfig {
             codec,
             ..config(node, 3)
-        };
-        world.nodes.push(Some(
-            world.network.join(config).expect("a good configuration"),
-        ));
+        });
     }
     let mut story = Vec::new();
     let mut newest = [[0u64; 4]; 4];
@@ -161,17 +149,8 @@ fn traffic(seed: u64, link: Link, codec: Codec) -> (Vec<String>, u64) {
             }
         }
     }
-    let damaged = |node: usize| {
-        world.nodes[node]
-            .as_ref()
-            .expect("runs")
-            .endpoint()
-            .counters()
-            .damaged
-            .iter()
-            .sum::<u64>()
-    };
-    (story, (0..3).map(damaged).sum())
+    let damaged = |node| world.counters(node).damaged.iter().sum::<u64>();
+    (story, (1..=3).map(damaged).sum())
 }
 
 #[test]
@@ -238,11 +217,8 @@ fn nodes_that_do_not_belong_together_tell_each_other_why() {
         let mut world = World::new(1, 0);
         let mut second = config(2, 2);
         change(&mut second);
-        for config in [config(1, 2), second] {
-            world.nodes.push(Some(
-                world.network.join(config).expect("a good configuration"),
-            ));
-        }
+        world.add(config(1, 2));
+        world.add(second);
         world.run(100 * MILLISECOND);
         assert!(world.log.is_empty(), "{refusal:?}: nothing opened");
         assert!(
@@ -275,7 +251,7 @@ fn nodes_that_do_not_belong_together_tell_each_other_why() {
 fn streams_of_nonsense_are_told_what_is_wrong() {
     let mut world = World::new(1, 1);
     let hello = Hello::from_client(CLUSTER, Codec::None);
-    let greeting = stream_of(CLUSTER, [hello.encode()]);
+    let greeting = client_hello();
     let mut forged = |at: usize, value: u8, refusal| {
         let mut bytes = greeting.clone();
         bytes[at] = value;
@@ -288,16 +264,8 @@ fn streams_of_nonsense_are_told_what_is_wrong() {
         );
     };
     forged(4, 7, Refusal::UnknownVersion { min: 1, max: 1 });
-    forged(
-        26,
-        1,
-        Refusal::Malformed(FrameError::HeadTooLong(0).number().into()),
-    );
-    forged(
-        30,
-        1,
-        Refusal::Malformed(FrameError::BulkTooLong(0).number().into()),
-    );
+    forged(26, 1, malformed(FrameError::HeadTooLong(0)));
+    forged(30, 1, malformed(FrameError::BulkTooLong(0)));
     forged(6, Kind::REQUEST, Refusal::Malformed(0));
     forged(6, Kind::WELCOME, Refusal::Malformed(0));
     let mut check = |bytes: &[u8], refusal| {
@@ -306,23 +274,17 @@ fn streams_of_nonsense_are_told_what_is_wrong() {
             (Some(SessionError::ToldOff(refusal)), true)
         );
     };
-    check(
-        &[b'G'; 64],
-        Refusal::Malformed(FrameError::NotAFrame.number().into()),
-    );
+    check(&[b'G'; 64], malformed(FrameError::NotAFrame));
     let mut damaged = greeting.clone();
     damaged[70] ^= 1;
-    check(
-        &damaged,
-        Refusal::Malformed(FrameError::HeadChecksum.number().into()),
-    );
+    check(&damaged, malformed(FrameError::HeadChecksum));
     let versions = Hello {
         version_min: 5,
         version_max: 6,
         ..hello
     };
     check(
-        &stream_of(CLUSTER, [versions.encode()]),
+        &bytes_of(CLUSTER, versions.encode()),
         Refusal::UnknownVersion { min: 1, max: 1 },
     );
     let elsewhere = Hello {
@@ -330,21 +292,18 @@ fn streams_of_nonsense_are_told_what_is_wrong() {
         ..hello
     };
     check(
-        &stream_of(5, [elsewhere.encode()]),
+        &bytes_of(5, elsewhere.encode()),
         Refusal::WrongCluster(CLUSTER),
     );
     assert!(world.log.is_empty(), "nobody opened");
     // These clients complete the handshake, and then send a frame that is not allowed.
     let wrong = [
-        (stream_of(CLUSTER, [envelope(1, 10)]), Refusal::Malformed(0)),
-        (stream_of(CLUSTER, [hello.encode()]), Refusal::Malformed(0)),
+        (bytes_of(CLUSTER, envelope(1, 10)), Refusal::Malformed(0)),
+        (client_hello(), Refusal::Malformed(0)),
+        (bytes_of(6, envelope(1, 10)), Refusal::WrongCluster(CLUSTER)),
         (
-            stream_of(6, [envelope(1, 10)]),
-            Refusal::WrongCluster(CLUSTER),
-        ),
-        (
-            stream_of(CLUSTER, [envelope(1, MIB + 1)]),
-            Refusal::Malformed(FrameError::BulkTooLong(0).number().into()),
+            bytes_of(CLUSTER, envelope(1, MIB + 1)),
+            malformed(FrameError::BulkTooLong(0)),
         ),
     ];
     for (bytes, refusal) in wrong {
@@ -447,27 +406,14 @@ fn a_full_endpoint_turns_clients_away_and_peers_still_come_in() {
     // Connections that never send a HELLO must not keep the peer from connecting.
     let _silent: Vec<_> = (0..10).map(|number| client(&world, 100 + number)).collect();
     world.step(MILLISECOND);
-    let peer = Identity {
-        cluster: CLUSTER,
-        node: 2,
-        core: 0,
-        cores: 1,
-        incarnation: 1,
-        layout_digest: 0xD1,
-        codec: Codec::None,
-    };
+    let peer = identity(2, 1);
     assert!(
         Hello::from_peer(&peer, 1)
             .answer(&Identity { node: 1, ..peer }, |_| true)
             .is_err(),
         "2 does not dial 1"
     );
-    world.nodes[1] = Some(
-        world
-            .network
-            .join(config(2, 2))
-            .expect("a good configuration"),
-    );
+    world.restart(config(2, 2));
     world.run(3 * SECOND);
     assert!(world.node(1).endpoint().peer(2).is_some());
     // Once a client has left, a new one is accepted.
@@ -501,10 +447,7 @@ fn a_peer_that_does_not_read_makes_us_busy_and_is_given_up() {
     assert_eq!(world.story(2)[1..], ["received 1"; 8]);
     // If the peer never reads again, its connection is closed.
     world.network.cut(one, two);
-    world
-        .node(1)
-        .send(connection, envelope(2, 2 * MIB))
-        .expect("room");
+    world.send(1, 2, envelope(2, 2 * MIB));
     world.run(31 * SECOND);
     assert_eq!(world.counters(1).refused_for(Refusal::TooSlow), 1);
     assert_eq!(world.node(1).endpoint().peer(2), None);
@@ -516,13 +459,8 @@ fn a_peer_that_does_not_read_makes_us_busy_and_is_given_up() {
 #[test]
 fn whoever_stops_in_the_middle_is_ended() {
     let mut world = World::new(1, 1);
-    let greeting = stream_of(CLUSTER, [Hello::from_client(CLUSTER, Codec::None).encode()]);
-    let request = Outgoing {
-        kind: Kind::REQUEST,
-        head: vec![0; 64],
-        ..Outgoing::default()
-    };
-    let half = stream_of(CLUSTER, [request])[..100].to_vec();
+    let greeting = client_hello();
+    let half = bytes_of(CLUSTER, Outgoing::bare(Kind::REQUEST, &[0; 64]))[..100].to_vec();
     let (mut silent, mut slow, mut idle) =
         (client(&world, 1), client(&world, 2), client(&world, 3));
     silent.write(&greeting[..30]);
@@ -558,14 +496,8 @@ fn a_peer_that_cannot_be_reached_is_dialled_again_and_again() {
     let mut world = World::new(1, 0);
     let (one, two) = (MemoryNetwork::address(1, 0), MemoryNetwork::address(2, 0));
     world.network.cut(one, two);
-    for node in [1, 2] {
-        world.nodes.push(Some(
-            world
-                .network
-                .join(config(node, 2))
-                .expect("a good configuration"),
-        ));
-    }
+    world.add(config(1, 2));
+    world.add(config(2, 2));
     world.run(20 * SECOND);
     let dialled = world.counters(1).dialled;
     assert!(
@@ -593,22 +525,16 @@ fn a_restarted_peer_shows_a_new_incarnation() {
     world.nodes[0] = None;
     world.run(10 * MILLISECOND);
     assert_eq!(world.story(2), ["opened 1 of 100", "closed"]);
-    let config = TransportConfig {
+    world.restart(TransportConfig {
         incarnation: 101,
         ..config(1, 2)
-    };
-    world.nodes[0] = Some(world.network.join(config).expect("a good configuration"));
+    });
     world.run(10 * MILLISECOND);
     assert_eq!(world.story(2), ["opened 1 of 101"]);
     // When the dialled node restarts, the dialer reconnects automatically.
     world.nodes[1] = None;
     world.run(SECOND);
-    world.nodes[1] = Some(
-        world
-            .network
-            .join(crate::world::config(2, 2))
-            .expect("a good configuration"),
-    );
+    world.restart(config(2, 2));
     world.run(2 * SECOND);
     assert_eq!(
         world.story(1).last().map(String::as_str),
@@ -619,38 +545,16 @@ fn a_restarted_peer_shows_a_new_incarnation() {
 #[test]
 fn a_newer_connection_of_a_peer_takes_the_place() {
     let mut world = World::new(1, 0);
-    world.nodes.push(Some(
-        world
-            .network
-            .join(config(2, 2))
-            .expect("a good configuration"),
-    ));
+    world.add(config(2, 2));
     let to = MemoryNetwork::address(2, 0);
-    let first = Identity {
-        cluster: CLUSTER,
-        node: 1,
-        core: 0,
-        cores: 1,
-        incarnation: 1,
-        layout_digest: 0xD1,
-        codec: Codec::None,
-    };
+
     let mut dial = |incarnation| {
         let mut stream = world
             .network
             .connect(client_address(1), to)
             .expect("node 2 listens");
-        stream.write(&stream_of(
-            CLUSTER,
-            [Hello::from_peer(
-                &Identity {
-                    incarnation,
-                    ..first
-                },
-                2,
-            )
-            .encode()],
-        ));
+        let hello = Hello::from_peer(&identity(1, incarnation), 2);
+        stream.write(&bytes_of(CLUSTER, hello.encode()));
         world.step(MILLISECOND);
         world.step(MILLISECOND);
         stream
@@ -691,11 +595,7 @@ fn memory_of_clients_is_bounded_and_peers_have_their_own() {
     let context = world.node(1).endpoint().context().clone();
     assert!(context.client_pool.bytes_allocated() <= 4 * MIB);
     assert!(world.counters(1).starved > 0);
-    let connection = world.node(2).endpoint().peer(1).expect("open");
-    world
-        .node(2)
-        .send(connection, envelope(5, MIB))
-        .expect("room");
+    world.send(2, 1, envelope(5, MIB));
     world.run(10 * MILLISECOND);
     assert_eq!(
         world.story(1),
@@ -770,10 +670,7 @@ fn remotes_are_told_apart() {
     let mut world = World::new(1, 2);
     world.run(5 * MILLISECOND);
     let mut stream = client(&world, 1);
-    stream.write(&stream_of(
-        CLUSTER,
-        [Hello::from_client(CLUSTER, Codec::None).encode()],
-    ));
+    stream.write(&client_hello());
     world.step(MILLISECOND);
     let remotes = world.log.iter().filter_map(|(node, event)| match event {
         Event::Opened(_, remote) if *node == 1 => Some(*remote),
@@ -787,14 +684,7 @@ fn remotes_are_told_apart() {
         Remote::Client,
     ];
     assert_eq!(remotes.collect::<Vec<_>>(), expected);
-    let request = Outgoing {
-        kind: Kind::REQUEST,
-        head: RequestHead::default().encode().to_vec(),
-        bulk: vec![Bytes::from_static(b"records")],
-        bulk_crc: crc(b"records"),
-        token: 0,
-    };
-    let bytes = stream_of(CLUSTER, [request]);
+    let bytes = bytes_of(CLUSTER, request_frame(Bytes::from_static(b"records")));
     assert_eq!(
         Header::decode(
             bytes.first_chunk().expect("a header"),

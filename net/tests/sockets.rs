@@ -15,16 +15,17 @@ use net::checksum::crc;
 use net::client::{ClientConnection, ClientError, ClientOptions};
 use net::config::{ConfigError, TransportConfig};
 use net::frame::{Codec, FrameError, Header, Kind};
-use net::handshake::Hello;
-use net::limits::{FrameLimits, MIB, READ_BYTES};
-use net::outbound::Outbound;
+use net::limits::{MIB, READ_BYTES};
 use net::refusal::Refusal;
 use net::request::{ReplyHead, RequestHead, Status};
 use net::session::SessionError;
 use net::transport::tcp::{TcpError, TcpTransport};
 use net::transport::{ConnectionId, Event, Outgoing, Remote, SendError, Transport};
 
-use crate::world::{CLUSTER, bulk, check_envelope, config, echo, envelope};
+use crate::world::{
+    CLUSTER, bulk, bytes_of, check_envelope, client_hello, config, echo, envelope, malformed,
+    request_frame,
+};
 
 const TURNS_MAX: usize = 20_000;
 pub(crate) const PATIENCE: Duration = Duration::from_secs(100);
@@ -112,6 +113,13 @@ impl Nodes {
         panic!("never happened: {what}");
     }
 
+    /// Polls until nodes 1 and 2 are connected.
+    pub(crate) fn until_pair_is_open(&mut self) {
+        self.until("the pair is open", |nodes| {
+            nodes.peer(0, 2).is_some() && nodes.peer(1, 1).is_some()
+        });
+    }
+
     pub(crate) fn peer(&self, at: usize, node: u32) -> Option<ConnectionId> {
         self.transports[at].endpoint().peer(node)
     }
@@ -119,11 +127,8 @@ impl Nodes {
 
 /// Runs a node that echoes requests while `client` runs on another thread. Returns the client's
 /// result and the node's transport.
-fn serve<T: Send>(
-    change: impl Fn(&mut TransportConfig),
-    client: impl FnOnce(SocketAddr) -> T + Send,
-) -> (T, TcpTransport) {
-    serve_on(Nodes::start(1, change), client)
+fn serve<T: Send>(client: impl FnOnce(SocketAddr) -> T + Send) -> (T, TcpTransport) {
+    serve_on(Nodes::start(1, |_| ()), client)
 }
 
 /// Acts as `serve`, but uses a node that is already started.
@@ -231,58 +236,55 @@ fn frames_of_all_sizes_go_both_ways_between_three_nodes() {
 
 #[test]
 fn a_client_is_answered_blocking_and_polling() {
-    let ((), node) = serve(
-        |_| (),
-        |address| {
-            let mut client = connect(address);
-            assert_eq!((client.welcome().node, client.welcome().cores), (1, 1));
-            for (id, len) in [(1, 0), (2, 128), (3, 8190 * 128)] {
-                let bulk = bulk(id, len);
+    let ((), node) = serve(|address| {
+        let mut client = connect(address);
+        assert_eq!((client.welcome().node, client.welcome().cores), (1, 1));
+        for (id, len) in [(1, 0), (2, 128), (3, 8190 * 128)] {
+            let bulk = bulk(id, len);
+            let head = RequestHead {
+                id,
+                group: 9,
+                sent_at: clock(),
+                ..RequestHead::default()
+            };
+            client
+                .send(&head, std::slice::from_ref(&bulk), crc(&bulk))
+                .expect("room");
+            let frame = client.receive(PATIENCE).expect("an answer");
+            let reply = ReplyHead::decode(&frame.head).expect("a reply");
+            assert_eq!((reply.id, reply.group, reply.status), (id, 9, Status::Ok));
+            assert_eq!(frame.bulk, bulk);
+        }
+        let nothing = client.receive(Duration::from_millis(1));
+        assert!(matches!(nothing, Err(ClientError::TimedOut)), "{nothing:?}");
+        client.set_nonblocking(true).expect("a socket can");
+        assert!(client.as_raw_fd() >= 0);
+        assert!(matches!(client.try_receive(), Ok(None)));
+        let bulk = bulk(1, 700_000);
+        let (mut sent, mut received) = (0, 0);
+        while received < 20 {
+            if sent < 20 {
                 let head = RequestHead {
-                    id,
-                    group: 9,
-                    sent_at: clock(),
+                    id: sent,
                     ..RequestHead::default()
                 };
-                client
-                    .send(&head, std::slice::from_ref(&bulk), crc(&bulk))
-                    .expect("room");
-                let frame = client.receive(PATIENCE).expect("an answer");
-                let reply = ReplyHead::decode(&frame.head).expect("a reply");
-                assert_eq!((reply.id, reply.group, reply.status), (id, 9, Status::Ok));
-                assert_eq!(frame.bulk, bulk);
-            }
-            let nothing = client.receive(Duration::from_millis(1));
-            assert!(matches!(nothing, Err(ClientError::TimedOut)), "{nothing:?}");
-            client.set_nonblocking(true).expect("a socket can");
-            assert!(client.as_raw_fd() >= 0);
-            assert!(matches!(client.try_receive(), Ok(None)));
-            let bulk = bulk(1, 700_000);
-            let (mut sent, mut received) = (0, 0);
-            while received < 20 {
-                if sent < 20 {
-                    let head = RequestHead {
-                        id: sent,
-                        ..RequestHead::default()
-                    };
-                    match client.try_send(&head, std::slice::from_ref(&bulk), crc(&bulk)) {
-                        Ok(()) => sent += 1,
-                        Err(ClientError::Busy) => {}
-                        Err(other) => panic!("{other}"),
-                    }
+                match client.try_send(&head, std::slice::from_ref(&bulk), crc(&bulk)) {
+                    Ok(()) => sent += 1,
+                    Err(ClientError::Busy) => {}
+                    Err(other) => panic!("{other}"),
                 }
-                client.try_flush().expect("the node is there");
-                while let Some(frame) = client.try_receive().expect("the node is there") {
-                    assert_eq!(
-                        ReplyHead::decode(&frame.head).expect("a reply").id,
-                        received
-                    );
-                    received += 1;
-                }
-                std::thread::park_timeout(Duration::from_millis(1));
             }
-        },
-    );
+            client.try_flush().expect("the node is there");
+            while let Some(frame) = client.try_receive().expect("the node is there") {
+                assert_eq!(
+                    ReplyHead::decode(&frame.head).expect("a reply").id,
+                    received
+                );
+                received += 1;
+            }
+            std::thread::park_timeout(Duration::from_millis(1));
+        }
+    });
     assert_eq!(
         (
             node.counters().clients_opened,
@@ -294,29 +296,26 @@ fn a_client_is_answered_blocking_and_polling() {
 
 #[test]
 fn packed_bulk_travels_both_ways_where_the_client_wishes_it() {
-    let ((), node) = serve(
-        |_| (),
-        |address| {
-            let options = ClientOptions {
-                codec: Codec::Lz4,
-                clock,
-                ..ClientOptions::new(CLUSTER)
-            };
-            let mut client =
-                ClientConnection::connect_with(address, options).expect("the node answers");
-            let bulk = bulk(1, MIB);
-            client
-                .send(
-                    &RequestHead::default(),
-                    std::slice::from_ref(&bulk),
-                    crc(&bulk),
-                )
-                .expect("room");
-            let frame = client.receive(PATIENCE).expect("an answer");
-            assert_eq!(frame.bulk, bulk);
-            assert!(frame.arrived_at > 0);
-        },
-    );
+    let ((), node) = serve(|address| {
+        let options = ClientOptions {
+            codec: Codec::Lz4,
+            clock,
+            ..ClientOptions::new(CLUSTER)
+        };
+        let mut client =
+            ClientConnection::connect_with(address, options).expect("the node answers");
+        let bulk = bulk(1, MIB);
+        client
+            .send(
+                &RequestHead::default(),
+                std::slice::from_ref(&bulk),
+                crc(&bulk),
+            )
+            .expect("room");
+        let frame = client.receive(PATIENCE).expect("an answer");
+        assert_eq!(frame.bulk, bulk);
+        assert!(frame.arrived_at > 0);
+    });
     assert!(
         node.counters().bytes_received < MIB as u64 / 2
             && node.counters().bytes_written < MIB as u64 / 2
@@ -325,36 +324,24 @@ fn packed_bulk_travels_both_ways_where_the_client_wishes_it() {
 
 #[test]
 fn a_client_of_another_cluster_learns_why() {
-    let ((), node) = serve(
-        |_| (),
-        |address| {
-            let error =
-                ClientConnection::connect(address, 5, PATIENCE).expect_err("another cluster");
-            let expected = SessionError::ToldOff(Refusal::WrongCluster(CLUSTER));
-            assert!(
-                matches!(error, ClientError::Session(told) if told == expected),
-                "{error}"
-            );
-        },
-    );
+    let ((), node) = serve(|address| {
+        let error = ClientConnection::connect(address, 5, PATIENCE).expect_err("another cluster");
+        let expected = SessionError::ToldOff(Refusal::WrongCluster(CLUSTER));
+        assert!(
+            matches!(error, ClientError::Session(told) if told == expected),
+            "{error}"
+        );
+    });
     assert_eq!(node.counters().refused_for(Refusal::WrongCluster(0)), 1);
 }
 
 #[test]
 fn nonsense_lies_and_damage_end_a_connection_with_a_word() {
-    let greeting = || bytes_of(Hello::from_client(CLUSTER, Codec::None).encode());
-    let bulk = bulk(1, 5000);
-    let request = bytes_of(Outgoing {
-        kind: Kind::REQUEST,
-        head: RequestHead::default().encode().to_vec(),
-        bulk_crc: crc(&bulk),
-        bulk: vec![bulk],
-        token: 0,
-    });
+    let request = bytes_of(CLUSTER, request_frame(bulk(1, 5000)));
     let with = |at: usize| {
         let mut bytes = request.clone();
         bytes[at] ^= 0x10;
-        [greeting(), bytes].concat()
+        [client_hello(), bytes].concat()
     };
     let huge = Header {
         version: 1,
@@ -367,7 +354,6 @@ fn nonsense_lies_and_damage_end_a_connection_with_a_word() {
         bulk_crc: 0,
         head_crc: 0,
     };
-    let malformed = |error: FrameError| Refusal::Malformed(error.number().into());
     let cases = [
         (
             b"GET / HTTP/1.1\r\nHost: localhost\r\nAccept: text/html, */*\r\n\r\n      ".to_vec(),
@@ -377,46 +363,31 @@ fn nonsense_lies_and_damage_end_a_connection_with_a_word() {
         (with(70), malformed(FrameError::HeadChecksum)),
         (with(3000), malformed(FrameError::BulkChecksum)),
         (
-            [greeting(), huge.encode().to_vec()].concat(),
+            [client_hello(), huge.encode().to_vec()].concat(),
             malformed(FrameError::BulkTooLong(0)),
         ),
         (
-            [greeting(), bytes_of(envelope(1, 1))].concat(),
+            [client_hello(), bytes_of(CLUSTER, envelope(1, 1))].concat(),
             Refusal::Malformed(0),
         ),
     ];
     let refusals = cases.clone().map(|case| case.1);
-    let ((), node) = serve(
-        |_| (),
-        move |address| {
-            for (bytes, refusal) in cases {
-                let mut stream = TcpStream::connect(address).expect("the node listens");
-                stream.write_all(&bytes).expect("the node reads");
-                let mut answer = Vec::new();
-                stream
-                    .read_to_end(&mut answer)
-                    .expect("it ends in order, not with a reset");
-                let goodbye = &answer[answer.len() - 80..];
-                assert_eq!(Refusal::decode(&goodbye[64..]), Ok(refusal));
-            }
-        },
-    );
+    let ((), node) = serve(move |address| {
+        for (bytes, refusal) in cases {
+            let mut stream = TcpStream::connect(address).expect("the node listens");
+            stream.write_all(&bytes).expect("the node reads");
+            let mut answer = Vec::new();
+            stream
+                .read_to_end(&mut answer)
+                .expect("it ends in order, not with a reset");
+            let goodbye = &answer[answer.len() - 80..];
+            assert_eq!(Refusal::decode(&goodbye[64..]), Ok(refusal));
+        }
+    });
     assert_eq!(node.counters().damaged.iter().sum::<u64>(), 5);
     assert_eq!(node.counters().damaged_by(FrameError::BulkChecksum), 1);
     assert_eq!(node.counters().refused_for(refusals[5]), 1);
     assert_eq!(node.counters().frames_received, 0);
-}
-
-pub(crate) fn bytes_of(frame: Outgoing) -> Vec<u8> {
-    let mut outbound = Outbound::new(CLUSTER, FrameLimits::PEER, MIB, 1);
-    outbound.push(frame).expect("room");
-    let mut bytes = Vec::new();
-    while !outbound.is_empty() {
-        let chunk = outbound.next_chunk();
-        bytes.extend_from_slice(chunk);
-        outbound.wrote(chunk.len());
-    }
-    bytes
 }
 
 #[test]
@@ -427,9 +398,7 @@ fn a_flood_of_connections_is_turned_away_and_peers_are_heard() {
         config.limits.clients_max = 4;
         config.limits.handshakes_max = 6;
     });
-    nodes.until("the pair is open", |nodes| {
-        nodes.peer(0, 2).is_some() && nodes.peer(1, 1).is_some()
-    });
+    nodes.until_pair_is_open();
     nodes.events.clear();
     let address = nodes.transports[0].local_addr();
     let flood: Vec<_> = (0..100)
@@ -459,9 +428,8 @@ fn a_flood_of_connections_is_turned_away_and_peers_are_heard() {
     drop(flood);
     nodes.until("clients fit again", |nodes| {
         // Retry until a client is admitted. A refused client's write may fail, which is fine.
-        let hello = bytes_of(Hello::from_client(CLUSTER, Codec::None).encode());
         let mut stream = TcpStream::connect(address).expect("the backlog takes it");
-        let _ = stream.write_all(&hello);
+        let _ = stream.write_all(&client_hello());
         nodes.turn();
         nodes.turn();
         nodes.transports[0].endpoint().clients() == 1
@@ -473,8 +441,7 @@ fn a_client_that_does_not_read_is_bounded_and_others_are_served() {
     let mut nodes = Nodes::start(1, |_| ());
     let address = nodes.transports[0].local_addr();
     let mut deaf = TcpStream::connect(address).expect("the node listens");
-    deaf.write_all(&bytes_of(Hello::from_client(CLUSTER, Codec::None).encode()))
-        .expect("the node reads");
+    deaf.write_all(&client_hello()).expect("the node reads");
     let opened = |nodes: &mut Nodes| {
         nodes.events.drain(..).find_map(|(_, event)| match event {
             Event::Opened(id, Remote::Client) => Some(id),
@@ -545,9 +512,7 @@ fn reading_stops_when_buffers_are_held_and_goes_on_when_they_are_dropped() {
         config.limits.peer_pool_bytes_max = 4 * MIB;
         config.limits.poll_bytes_max = MIB;
     });
-    nodes.until("the pair is open", |nodes| {
-        nodes.peer(0, 2).is_some() && nodes.peer(1, 1).is_some()
-    });
+    nodes.until_pair_is_open();
     let connection = nodes.peer(0, 2).expect("open");
     let (mut sent, mut received, mut held) = (0, 0, Vec::new());
     nodes.until("all arrived", |nodes| {
@@ -581,9 +546,7 @@ fn reading_stops_when_buffers_are_held_and_goes_on_when_they_are_dropped() {
 #[test]
 fn a_peer_that_restarts_on_its_port_is_found_again() {
     let mut nodes = Nodes::start(2, |_| ());
-    nodes.until("the pair is open", |nodes| {
-        nodes.peer(0, 2).is_some() && nodes.peer(1, 1).is_some()
-    });
+    nodes.until_pair_is_open();
     let first = nodes.peer(0, 2);
     let second = nodes.transports.pop().expect("two nodes");
     let address = second.local_addr();
@@ -600,9 +563,7 @@ fn a_peer_that_restarts_on_its_port_is_found_again() {
         .transports
         .push(TcpTransport::bind(restarted, clock).expect("the port is free again"));
     nodes.events.clear();
-    nodes.until("it is back", |nodes| {
-        nodes.peer(0, 2).is_some() && nodes.peer(1, 1).is_some()
-    });
+    nodes.until_pair_is_open();
     assert_ne!(nodes.peer(0, 2), first);
     let opened = nodes.events.iter().find_map(|(at, event)| match event {
         Event::Opened(_, remote) if *at == 0 => Some(*remote),
@@ -665,22 +626,17 @@ fn transports_and_clients_may_be_moved_between_threads() {
 #[test]
 fn what_cannot_be_started_says_why() {
     let (_taken, address) = listen();
-    let taken = TcpTransport::bind(
-        TransportConfig {
-            listen: address,
-            ..config(1, 1)
-        },
-        clock,
-    );
+    let bind = |node, listen| {
+        let config = TransportConfig {
+            listen,
+            ..config(node, 1)
+        };
+        TcpTransport::bind(config, clock)
+    };
+    let taken = bind(1, address);
     assert!(matches!(taken, Err(TcpError::Listen { address: at, .. }) if at == address));
     let (_, address) = listen();
-    let wrong = TcpTransport::bind(
-        TransportConfig {
-            listen: address,
-            ..config(0, 1)
-        },
-        clock,
-    );
+    let wrong = bind(0, address);
     assert!(matches!(
         wrong,
         Err(TcpError::Config(

@@ -15,9 +15,7 @@ use net::pool::{Pool, PoolExhausted};
 use net::transport::{Frame, Outgoing, SendError};
 use proptest::prelude::*;
 
-use crate::world::cases;
-
-const CLUSTER: u64 = 0xC1;
+use crate::world::{CLUSTER, cases};
 
 /// Returns a frame with these lengths of head and bulk pieces, and content derived from them.
 fn outgoing(head_len: usize, pieces: &[usize]) -> Outgoing {
@@ -44,6 +42,15 @@ fn outbound(codec: Codec) -> Outbound {
     let mut outbound = Outbound::new(CLUSTER, FrameLimits::PEER, 64 * MIB, 1000);
     outbound.agree(VERSION_MAX, codec, FrameLimits::PEER, 64 * MIB);
     outbound
+}
+
+/// Returns a send queue that holds these frames.
+fn queued(codec: Codec, frames: &[Outgoing]) -> Outbound {
+    let mut queue = outbound(codec);
+    for frame in frames {
+        queue.push(frame.clone()).expect("the queue is long enough");
+    }
+    queue
 }
 
 fn inbound() -> Inbound {
@@ -132,10 +139,7 @@ proptest! {
         packed in any::<bool>(),
     ) {
         let sent: Vec<_> = lengths.iter().map(|(head, pieces)| outgoing(*head, pieces)).collect();
-        let mut queue = outbound(if packed { Codec::Lz4 } else { Codec::None });
-        for frame in &sent {
-            queue.push(frame.clone()).expect("the queue is long enough");
-        }
+        let mut queue = queued(if packed { Codec::Lz4 } else { Codec::None }, &sent);
         let stream = drain(&mut queue, step.max(50), slots);
         let mut receiver = inbound();
         let received = feed(&mut receiver, &stream, &chunks).expect("an undamaged stream");
@@ -156,11 +160,8 @@ proptest! {
         at in any::<prop::sample::Index>(),
         bit in 0..8u32,
     ) {
-        let mut queue = outbound(if packed { Codec::Lz4 } else { Codec::None });
         let sent: Vec<_> = lengths.iter().map(|(head, pieces)| outgoing(*head, pieces)).collect();
-        for frame in &sent {
-            queue.push(frame.clone()).expect("the queue is long enough");
-        }
+        let mut queue = queued(if packed { Codec::Lz4 } else { Codec::None }, &sent);
         let mut stream = drain(&mut queue, 1 << 20, 8);
         let at = at.index(stream.len());
         stream[at] ^= 1u8 << bit;
@@ -219,11 +220,7 @@ proptest! {
 #[test]
 fn a_long_frame_is_received_where_it_stays() {
     let sent = [outgoing(64, &[MIB]), outgoing(64, &[MIB])];
-    let mut queue = outbound(Codec::None);
-    for frame in &sent {
-        queue.push(frame.clone()).expect("room");
-    }
-    let stream = drain(&mut queue, 1 << 20, 8);
+    let stream = drain(&mut queued(Codec::None, &sent), 1 << 20, 8);
     let mut receiver = inbound();
     let mut asked = Vec::new();
     let mut rest = &stream[..];
@@ -259,10 +256,7 @@ fn an_exhausted_pool_stops_reading_and_goes_on_when_frames_are_dropped() {
     for codec in [Codec::None, Codec::Lz4] {
         let pool = Pool::new(320 * 1024);
         let mut receiver = Inbound::new(pool.clone(), FrameLimits::PEER, CLUSTER);
-        let mut queue = outbound(codec);
-        for _ in 0..20 {
-            queue.push(outgoing(0, &[100_000])).expect("room");
-        }
+        let mut queue = queued(codec, &vec![outgoing(0, &[100_000]); 20]);
         let stream = drain(&mut queue, 1 << 20, 8);
         let mut rest = &stream[..];
         let (mut held, mut received, mut stops) = (Vec::new(), 0, 0);

@@ -69,6 +69,14 @@ fn node(authorities: &Authorities, takes_plain: bool) -> Nodes {
     )
 }
 
+/// Starts a node for each of these credentials, and waits until the first two are connected.
+fn connected_nodes(shown: &[Arc<Credentials>]) -> Nodes {
+    let secure = |node: u32, transport| secured(transport, &shown[node as usize - 1], false);
+    let mut nodes = Nodes::start_as(shown.len() as u32, |_| (), secure);
+    nodes.until_pair_is_open();
+    nodes
+}
+
 fn options() -> ClientOptions {
     ClientOptions {
         timeout: PATIENCE,
@@ -102,14 +110,7 @@ fn peers_speak_over_tls_and_a_node_has_one_certificate_alone() {
     let authorities = Authorities::new();
     // Node 3 has stolen the certificate of node 2.
     let shown = ["node/1", "node/2", "node/2"].map(|holder| authorities.credentials(holder));
-    let mut nodes = Nodes::start_as(
-        3,
-        |_| (),
-        |node, transport| secured(transport, &shown[node as usize - 1], false),
-    );
-    nodes.until("those two are open", |nodes| {
-        nodes.peer(0, 2).is_some() && nodes.peer(1, 1).is_some()
-    });
+    let mut nodes = connected_nodes(&shown);
     nodes.events.clear();
     let sizes = [0, 100, 5000, 65_400, 300_000, MIB, 3 * MIB];
     for (at, to) in [(0, 2), (1, 1)] {

@@ -8,8 +8,11 @@ use net::checksum::crc;
 use net::config::TransportConfig;
 use net::counters::Counters;
 use net::envelope::{Envelope, EnvelopeBuilder, Heartbeat};
-use net::frame::{Codec, Kind};
-use net::limits::{Limits, MIB};
+use net::frame::{Codec, FrameError, Kind};
+use net::handshake::Hello;
+use net::limits::{FrameLimits, Limits, MIB};
+use net::outbound::Outbound;
+use net::refusal::Refusal;
 use net::request::{ReplyHead, RequestHead, Status};
 use net::transport::memory::{MemoryNetwork, MemoryTransport};
 use net::transport::{ConnectionId, Event, Frame, Outgoing, Remote, SendError, Transport};
@@ -86,6 +89,37 @@ pub(crate) fn check_envelope(frame: &Frame) -> u64 {
     sequence
 }
 
+/// Returns a request with a default head and this body.
+pub(crate) fn request_frame(body: Bytes) -> Outgoing {
+    Outgoing {
+        bulk_crc: crc(&body),
+        bulk: vec![body],
+        ..Outgoing::bare(Kind::REQUEST, &RequestHead::default().encode())
+    }
+}
+
+/// Returns the bytes that a connection of `cluster` sends for this frame.
+pub(crate) fn bytes_of(cluster: u64, frame: Outgoing) -> Vec<u8> {
+    let mut outbound = Outbound::new(cluster, FrameLimits::PEER, MIB, 1);
+    outbound.push(frame).expect("an empty queue takes a frame");
+    let mut bytes = Vec::new();
+    while !outbound.is_empty() {
+        let chunk = outbound.next_chunk();
+        bytes.extend_from_slice(chunk);
+        outbound.wrote(chunk.len());
+    }
+    bytes
+}
+
+/// Returns the bytes of a client's HELLO.
+pub(crate) fn client_hello() -> Vec<u8> {
+    bytes_of(CLUSTER, Hello::from_client(CLUSTER, Codec::None).encode())
+}
+
+pub(crate) fn malformed(error: FrameError) -> Refusal {
+    Refusal::Malformed(error.number().into())
+}
+
 /// Answers a request with its own bulk.
 pub(crate) fn echo(
     transport: &mut impl Transport,
@@ -116,19 +150,31 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(seed: u64, nodes: u32) -> World {
-        let network = MemoryNetwork::new(seed);
-        let join = |node| {
-            Some(
-                network
-                    .join(config(node, nodes))
-                    .expect("a good configuration"),
-            )
-        };
-        World {
-            nodes: (1..=nodes).map(join).collect(),
-            network,
+        let mut world = World {
+            network: MemoryNetwork::new(seed),
+            nodes: Vec::new(),
             log: Vec::new(),
-        }
+        };
+        (1..=nodes).for_each(|node| world.add(config(node, nodes)));
+        world
+    }
+
+    /// Starts a process, which takes the next position in `nodes`.
+    pub(crate) fn add(&mut self, config: TransportConfig) {
+        let transport = self.network.join(config).expect("a good configuration");
+        self.nodes.push(Some(transport));
+    }
+
+    /// Starts a node again that has stopped.
+    pub(crate) fn restart(&mut self, config: TransportConfig) {
+        let at = config.node as usize - 1;
+        self.nodes[at] = Some(self.network.join(config).expect("a good configuration"));
+    }
+
+    /// Queues a frame on the open connection between two nodes.
+    pub(crate) fn send(&mut self, from: u32, to: u32, frame: Outgoing) {
+        let connection = self.node(from).endpoint().peer(to).expect("it is open");
+        self.node(from).send(connection, frame).expect("room");
     }
 
     pub(crate) fn node(&mut self, node: u32) -> &mut MemoryTransport {

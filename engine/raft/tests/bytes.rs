@@ -16,7 +16,11 @@ use crate::chaos::cases;
 use crate::codec::check;
 
 fn id() -> impl Strategy<Value = EntryId> {
-    (0..1000_u64, 0..1_000_000_u64).prop_map(|(term, index)| EntryId {
+    id_below(1000, 1_000_000)
+}
+
+pub(crate) fn id_below(terms: u64, indexes: u64) -> impl Strategy<Value = EntryId> {
+    (0..terms, 0..indexes).prop_map(|(term, index)| EntryId {
         term: Term(term),
         index: Index(index),
     })
@@ -110,6 +114,13 @@ fn append() -> impl Strategy<Value = Append> {
     )
 }
 
+pub(crate) fn outcome(is_accepted: bool, index: Index, hint: EntryId) -> AppendOutcome {
+    match is_accepted {
+        true => AppendOutcome::Accepted { matched: index },
+        false => AppendOutcome::Rejected { prev: index, hint },
+    }
+}
+
 pub(crate) fn body() -> impl Strategy<Value = Body> {
     let nodes = proptest::collection::vec(any::<u32>().prop_map(NodeId), 0..=7);
     prop_oneof![
@@ -125,14 +136,7 @@ pub(crate) fn body() -> impl Strategy<Value = Body> {
         any::<bool>().prop_map(|granted| Body::VoteReply { granted }),
         append().prop_map(Body::Append),
         (id(), id(), any::<[bool; 2]>(), any::<u64>()).prop_map(|(one, hint, flags, round)| {
-            let outcome = if flags[0] {
-                AppendOutcome::Accepted { matched: one.index }
-            } else {
-                AppendOutcome::Rejected {
-                    prev: one.index,
-                    hint,
-                }
-            };
+            let outcome = outcome(flags[0], one.index, hint);
             let commit = Index(one.term.0);
             Body::AppendReply(AppendReply {
                 outcome,

@@ -186,6 +186,15 @@ pub(crate) fn config(id: u32) -> Config {
     }
 }
 
+pub(crate) fn role_name(role: Role) -> &'static str {
+    match role {
+        Role::Follower => "follower",
+        Role::PreCandidate => "pre-candidate",
+        Role::Candidate => "candidate",
+        Role::Leader => "leader",
+    }
+}
+
 impl Cluster {
     pub(crate) fn empty() -> Self {
         Self {
@@ -496,6 +505,17 @@ impl Cluster {
         self.arrive(packet);
     }
 
+    /// Delivers the packets in flight that `is_wanted` selects.
+    pub(crate) fn deliver_where(&mut self, mut is_wanted: impl FnMut(&Packet) -> bool) {
+        for packet in std::mem::take(&mut self.network) {
+            if is_wanted(&packet) {
+                self.arrive(packet);
+            } else {
+                self.network.push_back(packet);
+            }
+        }
+    }
+
     pub(crate) fn arrive(&mut self, packet: Packet) {
         let Packet {
             from,
@@ -558,13 +578,21 @@ impl Cluster {
     /// Delivers all packets and completes all disk operations until the group is idle. Returns the
     /// number of deliveries.
     pub(crate) fn settle(&mut self) -> usize {
+        self.settle_within(usize::MAX, None)
+    }
+
+    /// Acts as `settle`, but stops after `most` deliveries, and leaves the disk operations of
+    /// `skipped` pending.
+    pub(crate) fn settle_within(&mut self, most: usize, skipped: Option<NodeId>) -> usize {
         let mut deliveries = 0;
         loop {
             let mut idle = true;
             while !self.network.is_empty() {
+                if deliveries == most {
+                    return deliveries;
+                }
                 self.deliver(0);
                 deliveries += 1;
-                idle = false;
                 assert!(
                     deliveries < 5_000,
                     "the group does not come to rest: {:?}\n{}",
@@ -572,7 +600,7 @@ impl Cluster {
                     self.describe()
                 );
             }
-            for id in self.alive() {
+            for id in self.alive().into_iter().filter(|id| Some(*id) != skipped) {
                 while self.complete(id) {
                     idle = false;
                 }
@@ -644,6 +672,15 @@ impl Cluster {
             self.mutate(to, |raft, _, liveness| {
                 raft.closed_at(from, incarnation, closed, liveness);
             });
+        }
+    }
+
+    /// Exchanges heartbeats, and delivers the closed timestamps that they carry.
+    pub(crate) fn exchange_closed_timestamps(&mut self) {
+        self.statements.clear();
+        self.hear();
+        while !self.statements.is_empty() {
+            self.tell(0);
         }
     }
 
@@ -757,13 +794,8 @@ impl Cluster {
 
     /// Cuts all links of a node in both directions. Packets in flight are lost.
     pub(crate) fn isolate(&mut self, id: NodeId) {
-        for other in self
-            .nodes
-            .keys()
-            .copied()
-            .filter(|&other| other != id)
-            .collect::<Vec<_>>()
-        {
+        let others = self.nodes.keys().copied().filter(|&other| other != id);
+        for other in Vec::from_iter(others) {
             self.sever(id, other);
         }
     }

@@ -37,6 +37,17 @@ impl Directive {
         Some(parts.map(|part| part.parse().ok()).collect())
     }
 
+    /// Returns the numbers in the list argument `key`, or none if the argument is missing.
+    pub(crate) fn ids(&self, key: &str) -> Vec<u64> {
+        let listed = self.list(key).unwrap_or_default();
+        listed.into_iter().flatten().collect()
+    }
+
+    /// Returns the argument `key` as a number.
+    pub(crate) fn number(&self, key: &str) -> Option<usize> {
+        self.get(key)?.parse().ok()
+    }
+
     pub(crate) fn numbers(&self) -> Vec<u32> {
         self.plain
             .iter()

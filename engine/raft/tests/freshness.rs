@@ -42,15 +42,6 @@ fn renew(cluster: &mut Cluster) {
     cluster.settle();
 }
 
-/// Exchanges heartbeats, and delivers the closed timestamps that they carry.
-fn tell(cluster: &mut Cluster) {
-    cluster.statements.clear();
-    cluster.hear();
-    while !cluster.statements.is_empty() {
-        cluster.tell(0);
-    }
-}
-
 #[test]
 fn followers_know_how_old_their_state_is_without_a_round_of_their_own() {
     let mut cluster = group(45, None);
@@ -58,7 +49,7 @@ fn followers_know_how_old_their_state_is_without_a_round_of_their_own() {
     cluster.propose(node(1));
     cluster.settle();
     renew(&mut cluster);
-    tell(&mut cluster);
+    cluster.exchange_closed_timestamps();
     for id in [2, 3] {
         // The last exchange of heartbeats is a tenth of a timeout old, and the allowance for drift
         // adds a little to that.
@@ -75,7 +66,7 @@ fn followers_know_how_old_their_state_is_without_a_round_of_their_own() {
 fn what_is_not_applied_is_not_reflected() {
     let mut cluster = group(0, None);
     renew(&mut cluster);
-    tell(&mut cluster);
+    cluster.exchange_closed_timestamps();
     let before = reflects(&cluster, 3).expect("stated");
     cluster.sever(node(1), node(3));
     cluster.propose(node(1));
@@ -142,7 +133,7 @@ fn without_a_bound_on_drift_no_statement_is_believed() {
     let mut cluster = Cluster::of(3);
     cluster.elect();
     renew(&mut cluster);
-    tell(&mut cluster);
+    cluster.exchange_closed_timestamps();
     assert_eq!(reflects(&cluster, 2), None);
     assert!(reflects(&cluster, 1).is_some(), "its own clock it knows");
 }
@@ -198,7 +189,7 @@ fn clocks_drift_and_the_claim_allows_for_it() {
         let result = catch_unwind(AssertUnwindSafe(|| {
             let mut cluster = group(45, mutant);
             renew(&mut cluster);
-            tell(&mut cluster);
+            cluster.exchange_closed_timestamps();
             // Let the clocks drift for two timeouts without heartbeats. The leader's is the
             // fastest, and node 2's is the slowest.
             cluster.now = cluster.now.plus(2 * TIMEOUT);

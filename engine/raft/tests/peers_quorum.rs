@@ -18,15 +18,10 @@ struct Case {
     values: BTreeMap<u64, Option<u64>>,
 }
 
-fn ids(directive: &Directive, key: &str) -> Vec<u64> {
-    let listed = directive.list(key).unwrap_or_default();
-    listed.into_iter().flatten().collect()
-}
-
 fn case(directive: &Directive, key: &str) -> Case {
-    let mut halves = vec![ids(directive, "cfg")];
+    let mut halves = vec![directive.ids("cfg")];
     if directive.get("cfgj").is_some() {
-        halves.push(ids(directive, "cfgj"));
+        halves.push(directive.ids("cfgj"));
     }
     let mut order: Vec<u64> = Vec::new();
     for id in halves.iter().flatten() {

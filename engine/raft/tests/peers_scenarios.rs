@@ -12,14 +12,14 @@ use std::collections::BTreeMap;
 
 use raft::change::Transition;
 use raft::config::Config;
-use raft::effects::{HardState, Role};
+use raft::effects::HardState;
 use raft::ids::{EntryId, Index, NodeId, Term};
 use raft::membership::{Kind, Membership, Place};
 use raft::message::Body;
 use raft::requests::MembershipChange;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, Data, TIMEOUT};
+use crate::cluster::{Cluster, Data, TIMEOUT, role_name};
 use crate::datadriven::{Directive, parse};
 use crate::peers_quorum::{changes, print};
 
@@ -104,14 +104,7 @@ impl Scenario {
             "tick-heartbeat" => self.tick(ids[0], 2),
             "tick-election" => self.tick_election(ids[0]),
             "transfer-leadership" => {
-                let id = |key| {
-                    NodeId(
-                        directive
-                            .get(key)
-                            .and_then(|id| id.parse().ok())
-                            .expect("a node"),
-                    )
-                };
+                let id = |key| NodeId(directive.number(key).expect("a node") as u32);
                 let to = id("to");
                 self.cluster.mutate(id("from"), |raft, now, _| {
                     let _ = raft.transfer(to, now);
@@ -133,29 +126,19 @@ impl Scenario {
 
     fn add_nodes(&mut self, directive: &Directive) {
         let count = directive.numbers()[0];
-        let list = |key| {
-            directive
-                .list(key)
-                .unwrap_or_default()
-                .into_iter()
-                .flatten()
-        };
+
         let kinds = [("voters", Kind::Voter), ("learners", Kind::Learner)];
         let members: Vec<(NodeId, Kind, Place)> = kinds
             .iter()
             .flat_map(|(key, kind)| {
-                list(key).map(|id| (NodeId(id as u32), *kind, Place::default()))
+                let ids = directive.ids(key).into_iter();
+                ids.map(|id| (NodeId(id as u32), *kind, Place::default()))
             })
             .collect();
         let is = |key| directive.get(key) == Some("true");
-        let index = directive
-            .get("index")
-            .and_then(|index| index.parse().ok())
-            .unwrap_or(0);
+        let index = directive.number("index").unwrap_or(0) as u64;
         self.asynchronous |= is("async-storage-writes");
-        let inflight = directive
-            .get("inflight")
-            .and_then(|count| count.parse().ok());
+        let inflight = directive.number("inflight");
         if self.founders.is_none() {
             self.founders = Some(Membership::new(members, None).expect("voters"));
         }
@@ -221,26 +204,13 @@ impl Scenario {
     }
 
     fn deliver(&mut self, ids: &[NodeId], directive: &Directive) {
-        let drop: Vec<u64> = directive
-            .list("drop")
-            .unwrap_or_default()
-            .into_iter()
-            .flatten()
-            .collect();
-        let kind = directive.get("type");
-        let packets: Vec<_> = self.cluster.network.drain(..).collect();
-        for packet in packets {
-            if drop.contains(&u64::from(packet.to.0)) {
-                continue;
-            }
-            let wanted = ids.contains(&packet.to)
-                && kind.is_none_or(|kind| kind == etcd_name(&packet.message.body));
-            if wanted {
-                self.cluster.arrive(packet);
-            } else {
-                self.cluster.network.push_back(packet);
-            }
-        }
+        let (dropped, kind) = (directive.ids("drop"), directive.get("type"));
+        let network = &mut self.cluster.network;
+        network.retain(|packet| !dropped.contains(&u64::from(packet.to.0)));
+        self.cluster.deliver_where(|packet| {
+            ids.contains(&packet.to)
+                && kind.is_none_or(|kind| kind == etcd_name(&packet.message.body))
+        });
     }
 
     fn stabilize(&mut self, ids: &[NodeId]) {
@@ -410,12 +380,7 @@ impl Scenario {
         let asked = |id: &u32| among.is_none_or(|among| among.contains(id));
         for (id, (role, term)) in self.roles.iter().filter(|(id, _)| asked(id)) {
             let raft = self.cluster.raft(*id);
-            let ours = match raft.role() {
-                Role::Follower => "follower",
-                Role::PreCandidate => "pre-candidate",
-                Role::Candidate => "candidate",
-                Role::Leader => "leader",
-            };
+            let ours = role_name(raft.role());
             assert_eq!(
                 (ours, raft.term().0),
                 (role.as_str(), *term),

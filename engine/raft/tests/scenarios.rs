@@ -25,27 +25,21 @@ use std::path::Path;
 use raft::change::{Change, Transition};
 use raft::config::{Config, Damage};
 use raft::durability::{Class, Waits};
-use raft::effects::{HardState, Role};
-use raft::ids::{EntryId, Index, NodeId};
+use raft::ids::{Index, NodeId};
 use raft::membership::{Kind, Membership, Place};
 use raft::progress::Flow;
 use raft::quorum::Quorum;
 use raft::quorum_read::QuorumRead;
 use raft::requests::MembershipChange;
 
-use crate::cluster::{Cluster, TIMEOUT, config};
+use crate::cluster::{Cluster, TIMEOUT, config, role_name};
 use crate::datadriven::{Directive, parse, texts};
 use crate::peers_quorum::print;
 
 struct Scenario {
     cluster: Cluster,
     founders: Option<Membership>,
-    adjust: fn(&mut Config, &Directive),
     setup: Directive,
-}
-
-fn number(directive: &Directive, key: &str) -> Option<usize> {
-    directive.get(key).and_then(|value| value.parse().ok())
 }
 
 /// Formats a result as `ok`, or as `refused:` with the error's text.
@@ -61,23 +55,23 @@ fn adjust(config: &mut Config, setup: &Directive) {
     config.check_quorum = !has("nocheckquorum");
     config.pre_vote = !has("noprevote");
     config.lease_drift = has("lease").then_some(TIMEOUT / 10);
-    if let Some(inflight) = number(setup, "inflight") {
+    if let Some(inflight) = setup.number("inflight") {
         config.max_inflight_messages = inflight;
     }
-    if let Some(uncommitted) = number(setup, "uncommitted") {
+    if let Some(uncommitted) = setup.number("uncommitted") {
         config.max_uncommitted_entries = uncommitted as u64;
     }
-    if let Some(bytes) = number(setup, "uncommittedbytes") {
+    if let Some(bytes) = setup.number("uncommittedbytes") {
         config.max_uncommitted_bytes = bytes as u64;
     }
-    if let Some(entries) = number(setup, "entries") {
+    if let Some(entries) = setup.number("entries") {
         config.max_inflight_entries = entries as u32;
     }
-    if let Some(bytes) = number(setup, "bytes") {
+    if let Some(bytes) = setup.number("bytes") {
         config.max_inflight_bytes = bytes as u64;
         config.max_append_bytes = 8;
     }
-    if let Some(entries) = number(setup, "append") {
+    if let Some(entries) = setup.number("append") {
         config.max_append_entries = entries as u32;
     }
 }
@@ -95,13 +89,13 @@ impl Scenario {
             "campaign" => cluster.mutate(ids[0], |raft, now, _| raft.campaign(now)),
             "pass" => cluster.pass(u64::from(directive.numbers()[0]) * TIMEOUT / 10),
             "settle" => return self.settle(directive),
-            "deliver" => self.deliver(&ids, number(directive, "most")),
+            "deliver" => self.deliver(&ids, directive.number("most")),
             "reverse" => cluster.network.make_contiguous().reverse(),
             "sent" => return format!("{} in all", cluster.sent),
             "waits" => return self.waits(directive),
             "ask" => return self.ask(&ids),
             "renew" => cluster.mutate(ids[0], |raft, now, _| raft.renew(now)),
-            "tell" => self.tell(),
+            "tell" => cluster.exchange_closed_timestamps(),
             "age" => return self.age(ids[0]),
             "drop" => {
                 let all = ids.is_empty();
@@ -110,7 +104,7 @@ impl Scenario {
                     .retain(|packet| !all && !ids.contains(&packet.to));
             }
             "complete" => {
-                let most = number(directive, "most").unwrap_or(usize::MAX);
+                let most = directive.number("most").unwrap_or(usize::MAX);
                 for id in ids {
                     (0..most)
                         .take_while(|_| cluster.complete(id))
@@ -156,17 +150,10 @@ impl Scenario {
 
     fn found(&mut self, directive: &Directive) {
         self.setup = directive.clone();
-        let count = number(directive, "nodes").expect("nodes=n") as u32;
-        let list = |key| -> Vec<u64> {
-            directive
-                .list(key)
-                .unwrap_or_default()
-                .into_iter()
-                .flatten()
-                .collect()
-        };
-        let (learners, witnesses) = (list("learners"), list("witnesses"));
-        let (sites, regions) = (list("sites"), list("regions"));
+        let count = directive.number("nodes").expect("nodes=n") as u32;
+
+        let (learners, witnesses) = (directive.ids("learners"), directive.ids("witnesses"));
+        let (sites, regions) = (directive.ids("sites"), directive.ids("regions"));
         let place = |id: u32| {
             let of = |list: &[u64]| list.get(id as usize - 1).copied().unwrap_or_default() as u16;
             Place {
@@ -183,14 +170,14 @@ impl Scenario {
             .map(|id| (NodeId(id), kind(id), place(id)))
             .collect();
         let voters = members.iter().filter(|(_, kind, _)| kind.votes()).count();
-        let quorum = number(directive, "election").map(|election| {
-            let commit = number(directive, "commit").expect("commit=n");
+        let quorum = directive.number("election").map(|election| {
+            let commit = directive.number("commit").expect("commit=n");
             Quorum::new(voters, election, commit, election).expect("sound sizes")
         });
         let membership = Membership::new(members, quorum).expect("members");
         for id in 1..=count {
             let mut config = config(id);
-            (self.adjust)(&mut config, directive);
+            adjust(&mut config, directive);
             self.cluster.add(config, &membership);
         }
         self.founders = Some(membership);
@@ -204,39 +191,17 @@ impl Scenario {
 
     fn add(&mut self, id: NodeId) {
         let mut config = config(id.0);
-        (self.adjust)(&mut config, &self.setup.clone());
-        let founders = self.founders.clone().expect("a cluster");
-        let (start, hard_state) = (EntryId::default(), HardState::default());
-        self.cluster
-            .add_restored(config, &founders, start, hard_state, vec![]);
+        adjust(&mut config, &self.setup);
+        let founders = self.founders.as_ref().expect("a cluster");
+        self.cluster.add(config, founders);
     }
 
     /// Delivers messages and completes disk writes until the group is idle. The argument `most`
     /// limits the messages, and `skip` names a node whose writes stay pending.
     fn settle(&mut self, directive: &Directive) -> String {
-        let most = number(directive, "most").unwrap_or(usize::MAX);
-        let skipped = number(directive, "skip").map(|id| NodeId(id as u32));
-        let mut deliveries = 0;
-        loop {
-            while !self.cluster.network.is_empty() {
-                if deliveries == most {
-                    return format!("{deliveries} messages");
-                }
-                self.cluster.deliver(0);
-                deliveries += 1;
-                assert!(deliveries < 5_000, "the group does not come to rest");
-            }
-            let alive = self.cluster.alive();
-            let mut idle = true;
-            for id in alive.into_iter().filter(|id| Some(*id) != skipped) {
-                while self.cluster.complete(id) {
-                    idle = false;
-                }
-            }
-            if idle {
-                return format!("{deliveries} messages");
-            }
-        }
+        let most = directive.number("most").unwrap_or(usize::MAX);
+        let skipped = directive.number("skip").map(|id| NodeId(id as u32));
+        format!("{} messages", self.cluster.settle_within(most, skipped))
     }
 
     fn waits(&self, directive: &Directive) -> String {
@@ -265,15 +230,6 @@ impl Scenario {
         "not enough answers".into()
     }
 
-    /// Delivers heartbeats, and the closed timestamps that they carry.
-    fn tell(&mut self) {
-        self.cluster.statements.clear();
-        self.cluster.hear();
-        while !self.cluster.statements.is_empty() {
-            self.cluster.tell(0);
-        }
-    }
-
     fn age(&self, id: NodeId) -> String {
         let now = self.cluster.local(id);
         match self.cluster.raft(id.0).reflects(now) {
@@ -286,16 +242,12 @@ impl Scenario {
     }
 
     fn deliver(&mut self, ids: &[NodeId], most: Option<usize>) {
-        let packets: Vec<_> = self.cluster.network.drain(..).collect();
         let mut left = most.unwrap_or(usize::MAX);
-        for packet in packets {
-            if ids.contains(&packet.to) && left > 0 {
-                left -= 1;
-                self.cluster.arrive(packet);
-            } else {
-                self.cluster.network.push_back(packet);
-            }
-        }
+        self.cluster.deliver_where(|packet| {
+            let is_wanted = ids.contains(&packet.to) && left > 0;
+            left -= usize::from(is_wanted);
+            is_wanted
+        });
     }
 
     fn propose(&mut self, id: NodeId, directive: &Directive) -> String {
@@ -355,7 +307,7 @@ impl Scenario {
 
     fn sizes(&mut self, id: NodeId, directive: &Directive) -> String {
         let voters = self.cluster.raft(id.0).membership().quorum().voters();
-        let size = |key| number(directive, key).expect("a size");
+        let size = |key| directive.number(key).expect("a size");
         match Quorum::new(voters, size("election"), size("commit"), size("election")) {
             Ok(quorum) => show(
                 self.cluster
@@ -366,7 +318,7 @@ impl Scenario {
     }
 
     fn class(&mut self, id: NodeId, directive: &Directive) -> String {
-        let part = |key| number(directive, key).unwrap_or(0) as u8;
+        let part = |key| directive.number(key).unwrap_or(0) as u8;
         let class = Class {
             count: part("count"),
             sites: part("sites"),
@@ -415,12 +367,7 @@ impl Scenario {
                 text += &format!("{id}: down\n");
                 continue;
             };
-            let role = match raft.role() {
-                Role::Follower => "follower",
-                Role::PreCandidate => "pre-candidate",
-                Role::Candidate => "candidate",
-                Role::Leader => "leader",
-            };
+            let role = role_name(raft.role());
             let leader = raft
                 .leader()
                 .map_or("nobody".into(), |leader| leader.to_string());
@@ -492,7 +439,6 @@ fn run(text: &str) -> String {
     let mut scenario = Scenario {
         cluster: Cluster::empty(),
         founders: None,
-        adjust,
         setup: Directive::default(),
     };
     let lines: Vec<&str> = text.lines().collect();

@@ -3,20 +3,17 @@
 
 use proptest::prelude::*;
 use raft::ids::{EntryId, Index, NodeId, Term};
-use raft::message::{Append, AppendOutcome, Body, Message};
+use raft::message::{Append, AppendReply, Body, Message};
 use raft::wire::encode;
 
-use crate::bytes::{body, runs_after};
+use crate::bytes::{body, id_below, outcome, runs_after};
 use crate::chaos::cases;
 use crate::stranger::{self, Stranded};
 
 /// Generates small terms and indexes, so that they often coincide with the entries in the replica's
 /// log.
 fn near() -> impl Strategy<Value = EntryId> {
-    (0..6_u64, 0..12_u64).prop_map(|(term, index)| EntryId {
-        term: Term(term),
-        index: Index(index),
-    })
+    id_below(6, 12)
 }
 
 fn near_append() -> impl Strategy<Value = Body> {
@@ -40,16 +37,8 @@ fn near_append() -> impl Strategy<Value = Body> {
 
 fn near_reply() -> impl Strategy<Value = Body> {
     (near(), near(), any::<[bool; 2]>()).prop_map(|(one, hint, [accepted, damaged])| {
-        let outcome = if accepted {
-            AppendOutcome::Accepted { matched: one.index }
-        } else {
-            AppendOutcome::Rejected {
-                prev: one.index,
-                hint,
-            }
-        };
-        Body::AppendReply(raft::message::AppendReply {
-            outcome,
+        Body::AppendReply(AppendReply {
+            outcome: outcome(accepted, one.index, hint),
             commit: hint.index,
             round: one.term.0,
             damaged,

@@ -16,17 +16,17 @@
 //! whether it has ended.
 
 mod account_ids;
-mod order;
-mod questions;
+mod intents;
 mod shortcut;
+mod sub_requests;
 
 use ledger::status::{CreateResult, CreateTransferStatus};
 pub(crate) use ledger::transaction::RESTARTED;
 use ledger::transaction::{Answer, CONCEALED, HELD, State};
 use ledger::transfer::Transfer;
 
-pub(crate) use self::order::Order;
-pub(crate) use self::questions::Question;
+pub(crate) use self::intents::Order;
+pub(crate) use self::sub_requests::Question;
 use crate::carrier::Across;
 use crate::legacy::reservations;
 use crate::mutants::{Mutant, is_planted};
@@ -558,7 +558,7 @@ impl CommitAttempt {
 
     /// Returns the failure that the client is told. A repeated payment answers `exists` at its first event,
     /// as in one group, although only the local groups are asked.
-    fn reported(&self, (event, status): Reason) -> Reason {
+    fn reported(&self, event: usize, status: u32) -> Reason {
         let is_first_at_home = event == self.parts[self.gate].first_place();
         match is_first_at_home
             && status == CreateTransferStatus::Exists.number()
@@ -576,7 +576,9 @@ impl CommitAttempt {
         let moment = |part: &Part| part.answer.map_or(0, |answer| answer.timestamp.get());
         let created = |at| CreateResult::new(at, CreateTransferStatus::Created.number());
         let here = moment(&self.parts[self.gate]);
-        let broken = self.broken.map(|reason| self.reported(reason));
+        let broken = self
+            .broken
+            .map(|(event, status)| self.reported(event, status));
         for part in &self.parts {
             let at = if part.is_abroad { here } else { moment(part) };
             let own_answer = part.answer.filter(|_| !part.is_abroad);

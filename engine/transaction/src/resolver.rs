@@ -220,7 +220,7 @@ impl Resolver {
                     let is_unknown = |end: &Answer| end.state.get() == State::Unknown as u32;
                     let decided = decided.filter(|end| !(is_unknown(end) && self.is_in_doubt(one)));
                     match at_gates.get(&one.number) {
-                        Some((gate, end)) => self.follow_either(one, decided, (gate.get(), *end)),
+                        Some((gate, end)) => self.follow_either(one, decided, gate.get(), *end),
                         None => follow(one, &decided?, self.is_local(one.first_group.get())),
                     }
                 });
@@ -278,7 +278,8 @@ impl Resolver {
         &self,
         open: &OpenTransaction,
         decided: Option<Answer>,
-        (gate, at_gate): (u64, Option<Answer>),
+        gate: u64,
+        at_gate: Option<Answer>,
     ) -> Option<Resolve> {
         // A gate that has lost the transaction in a restore says nothing about the decision.
         let at_gate = at_gate.filter(|end| end.state.get() != State::Unknown as u32);

@@ -41,18 +41,35 @@ const YES: u32 = 0;
 const OBJECTS: u32 = 1;
 const UNDECIDED: u32 = 2;
 
-/// A transaction's number and fingerprint, and the address of the group that votes on it.
-type Subject = (u128, u64, u64);
+/// The transaction that a vote is about, and the address of the group that votes on it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Subject {
+    number: u128,
+    fingerprint: u64,
+    voter: u64,
+}
 
-fn message((number, fingerprint, voter): Subject, action: u32, status: u32, flag: u8) -> Resolve {
+impl Subject {
+    const fn new(number: u128, fingerprint: u64, voter: u64) -> Self {
+        Self {
+            number,
+            fingerprint,
+            voter,
+        }
+    }
+}
+
+fn message(subject: Subject, action: u32, status: u32, flag: u8) -> Resolve {
     let message = Resolve {
-        number: number.into(),
-        after: voter.into(),
+        number: subject.number.into(),
+        after: subject.voter.into(),
         posts: action.into(),
         status: status.into(),
         ..Resolve::default()
     };
-    message.with_fingerprint(fingerprint).with_flags(flag)
+    message
+        .with_fingerprint(subject.fingerprint)
+        .with_flags(flag)
 }
 
 fn subject(message: &Resolve) -> Subject {
@@ -60,12 +77,13 @@ fn subject(message: &Resolve) -> Subject {
         .reserved
         .first_chunk()
         .map_or(0, |bytes| u64::from_le_bytes(*bytes));
-    (message.number.get(), fingerprint, message.after.get())
+    Subject::new(message.number.get(), fingerprint, message.after.get())
 }
 
 /// Returns the coordinator's request to decide by a vote. It has the form of a void, which is also what
 /// a port of an older version makes of it.
-pub(crate) fn awaiting(subject: Subject) -> Resolve {
+pub(crate) fn awaiting(number: u128, fingerprint: u64, voter: u64) -> Resolve {
+    let subject = Subject::new(number, fingerprint, voter);
     message(subject, 0, RESTARTED, AWAITS_VOTE)
 }
 
@@ -92,7 +110,7 @@ pub fn cast(voter: u64, operation: u8, body: &[u8], reply: &[u8]) -> Vec<Ask> {
     for ((head, _), answer) in asked.flatten().into_iter().flatten().zip(answers) {
         let context = head.context();
         if context.has(ASKS_FOR_VOTE) {
-            let subject = (head.number.get(), context.fingerprint.get(), voter);
+            let subject = Subject::new(head.number.get(), context.fingerprint.get(), voter);
             let vote = message(subject, TELL, status_of(head, answer), IS_VOTE);
             let question = Question {
                 part: 0,
@@ -233,14 +251,14 @@ impl<T> Held<T> {
     fn settle(&mut self, voters: &BTreeMap<u32, Voter>, now: u64) -> bool {
         while let Some(element) = self.elements.get_mut(self.settled) {
             let subject = subject(element);
-            let voter = voters.get(&address::cluster(subject.2));
+            let voter = voters.get(&address::cluster(subject.voter));
             let status = voter
                 .and_then(|voter| voter.statuses.get(&subject))
                 .copied();
             let is_assumed = now >= self.until && is_planted(Mutant::MissingVoteIsYes);
             *element = match status.or(is_assumed.then_some(YES)) {
                 Some(YES) => message(subject, 1, 0, 0),
-                Some(OBJECTS) => message((subject.0, 0, 0), 0, CONCEALED, 0),
+                Some(OBJECTS) => message(Subject::new(subject.number, 0, 0), 0, CONCEALED, 0),
                 Some(_) => return true,
                 None => return now >= self.until,
             };

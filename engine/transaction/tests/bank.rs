@@ -5,6 +5,8 @@ use std::ops::{Deref, DerefMut, Range};
 use ledger::ledger::Ledger;
 use ledger::limits::Limits;
 use ledger::operations::Operation;
+use ledger::status::{CreateResult, CreateTransferStatus};
+use ledger::transfer::Transfer;
 use raft::ids::Index;
 use raft::state_machine::{Command, StateMachine};
 use rand_chacha::ChaCha8Rng;
@@ -75,6 +77,13 @@ impl<S> Bank<S> {
     pub(crate) fn at(&self, address: u64) -> usize {
         let found = self.addresses.iter().position(|one| *one == address);
         found.expect("a group of this bank")
+    }
+
+    /// Returns whether the event's group has a transfer with the event's id.
+    pub(crate) fn has_transfer(&self, event: &(u64, Transfer)) -> bool {
+        let (group, transfer) = event;
+        let ledger = &self.groups[self.at(*group)];
+        ledger.transfer(transfer.id.get()).is_some()
     }
 
     /// Delivers a request, and returns the reply.
@@ -175,4 +184,8 @@ impl<S> DerefMut for Bank<S> {
     fn deref_mut(&mut self) -> &mut S {
         &mut self.scenario
     }
+}
+
+pub(crate) fn transfer_statuses(results: &[CreateResult]) -> Vec<CreateTransferStatus> {
+    Vec::from_iter(results.iter().filter_map(CreateResult::transfer_status))
 }

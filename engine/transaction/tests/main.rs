@@ -1,6 +1,5 @@
 //! Tests two-phase commit against real ledgers, with coordinators that may crash at any moment.
 
-mod abroad;
 mod bank;
 mod carrying;
 mod guessing;
@@ -11,6 +10,7 @@ mod nonsense;
 mod order;
 mod peering;
 mod reconciling;
+mod remote_payments;
 mod restored_bank;
 mod retries;
 mod sequences;
@@ -54,60 +54,48 @@ fn chains_that_take_several_attempts_are_whole_and_answered_alike_by_all_their_c
     every_chain_is_whole_or_absent(|seed| World::of_regions(seed).with_intents());
 }
 
-/// Runs seeds until a check fails.
-fn caught(found: fn(u64) -> World) -> Option<(u64, String)> {
-    (0..SEEDS).find_map(|seed| Some((seed, run(found, seed).err()?)))
+/// Plants each of the faults in turn, and asserts that some seed of this world fails a check.
+fn assert_caught<M: Copy + std::fmt::Debug>(
+    found: fn(u64) -> World,
+    plant: fn(Option<M>),
+    faults: &[M],
+) {
+    for &fault in faults {
+        plant(Some(fault));
+        let caught = (0..SEEDS).find_map(|seed| Some((seed, run(found, seed).err()?)));
+        plant(None);
+        println!("{fault:?}: {caught:?}");
+        assert!(caught.is_some(), "{fault:?} is not noticed");
+    }
 }
 
 #[test]
 fn planted_faults_are_caught() {
     use books::Mutant as B;
     use carriers::Mutant as C;
-    for fault in [
+    let faults = [
         C::PostsOnOneYes,
         C::PostsUndecided,
         C::FollowForgotten,
         C::VoidsAlone,
-    ] {
-        carriers::plant(Some(fault));
-        let caught = caught(World::found);
-        carriers::plant(None);
-        println!("{fault:?}: {caught:?}");
-        assert!(caught.is_some(), "{fault:?} is not noticed");
-    }
-    for fault in [
+    ];
+    assert_caught(World::found, carriers::plant, &faults);
+    let faults = [
         C::PostsOnOneYes,
         C::VoidsAlone,
         C::SilenceIsConsent,
         C::DeciderForgotten,
-    ] {
-        carriers::plant(Some(fault));
-        let caught = caught(World::of_regions);
-        carriers::plant(None);
-        println!("over regions, {fault:?}: {caught:?}");
-        assert!(caught.is_some(), "{fault:?} is not noticed over regions");
-    }
-    for fault in [
+    ];
+    assert_caught(World::of_regions, carriers::plant, &faults);
+    let faults = [
         B::PromiseForgotten,
         B::PromiseExpires,
         B::RefusalForgotten,
         B::DecidedAgain,
         B::PostForgotten,
-    ] {
-        books::plant(Some(fault));
-        let caught = caught(World::found);
-        books::plant(None);
-        println!("{fault:?}: {caught:?}");
-        assert!(caught.is_some(), "{fault:?} is not noticed");
-    }
-    books::plant(Some(B::WithdrawsAfterDelegation));
-    let withdrawn = caught(|seed| World::of_regions(seed).with_intents());
-    assert!(
-        withdrawn.is_some(),
-        "WithdrawsAfterDelegation is not noticed"
-    );
-    books::plant(Some(B::NoFence));
-    let caught = caught(World::of_regions);
-    books::plant(None);
-    assert!(caught.is_some(), "NoFence is not noticed over regions");
+    ];
+    assert_caught(World::found, books::plant, &faults);
+    let with_intents = |seed| World::of_regions(seed).with_intents();
+    assert_caught(with_intents, books::plant, &[B::WithdrawsAfterDelegation]);
+    assert_caught(World::of_regions, books::plant, &[B::NoFence]);
 }

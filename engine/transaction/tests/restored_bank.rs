@@ -19,6 +19,7 @@ use transaction::sequence::Sequence;
 use transaction::{Ask, address, decisions, numbers};
 use zerocopy::{FromBytes, Immutable, IntoBytes};
 
+use crate::bank::transfer_statuses;
 use crate::world::transfer;
 
 /// The index of the decision cluster. The regions have the indexes below it.
@@ -34,11 +35,12 @@ pub(crate) const OWED_BY: u128 = 20;
 pub(crate) type Place = (usize, u64);
 
 /// Returns the id of one of a group's accounts.
-pub(crate) fn account((_, group): Place, kind: u128) -> u128 {
+pub(crate) fn account(group: u64, kind: u128) -> u128 {
     100 * u128::from(group) + kind
 }
 
-pub(crate) fn ledger_of((region, group): Place) -> u32 {
+pub(crate) fn ledger_of(place: Place) -> u32 {
+    let (region, group) = place;
     1000 * (region as u32 + 1) + group as u32
 }
 
@@ -70,7 +72,7 @@ fn map_of(clusters: &[Cluster]) -> Regions {
             text += "decides = true\n";
             continue;
         }
-        let ids = |kind| Vec::from_iter((0..groups).map(|group| account((at, group), kind)));
+        let ids = |kind| Vec::from_iter((0..groups).map(|group| account(group, kind)));
         let table = |kind: u128| {
             let others = (0..DECIDER).filter(|other| *other != at);
             let lists = others.map(|other| format!("r{other} = {:?}", ids(kind + other as u128)));
@@ -115,7 +117,7 @@ impl Bank {
             let debts = (0..3).flat_map(|other| [OWED_TO + other, OWED_BY + other]);
             let kinds = debts.chain([CUSTOMER, FEES, SUSPENSE]);
             let accounts =
-                kinds.map(|kind| Account::new(account(place, kind), ledger_of(place), 1));
+                kinds.map(|kind| Account::new(account(place.1, kind), ledger_of(place), 1));
             bank.call::<u8>(
                 place,
                 operation::CREATE_ACCOUNTS,
@@ -143,7 +145,8 @@ impl Bank {
             .collect()
     }
 
-    pub(crate) fn address(&self, (region, group): Place) -> u64 {
+    pub(crate) fn address(&self, place: Place) -> u64 {
+        let (region, group) = place;
         address::of(self.map.all[region].cluster, group)
     }
 
@@ -209,7 +212,7 @@ impl Bank {
         let last = self.ids + legs.len() as u128;
         let event = |(place, debit, credit): (Place, u128, u128)| {
             self.ids += 1;
-            let sides = (account(place, debit), account(place, credit));
+            let sides = (account(place.1, debit), account(place.1, credit));
             let mut event = transfer(self.ids, sides, amount, ledger_of(place));
             event.flags.set(if self.ids == last {
                 0
@@ -265,11 +268,7 @@ impl Bank {
             (0..50).any(|_| self.advance(payment[0].0.0, &mut carrier)),
             "it ends"
         );
-        let results = carrier.results().remove(0);
-        results
-            .iter()
-            .filter_map(|one| one.transfer_status())
-            .collect()
+        transfer_statuses(&carrier.results()[0])
     }
 
     /// Lets all open payments grow old, and runs one round of every group's resolver.
@@ -346,7 +345,7 @@ impl Bank {
     pub(crate) fn balance(&mut self, region: usize, kind: u128) -> i128 {
         let groups = self.map.all[region].groups;
         let balance = |group| {
-            let id = account((region, group), kind).to_le_bytes();
+            let id = account(group, kind).to_le_bytes();
             let found = self.call::<Account>((region, group), operation::LOOKUP_ACCOUNTS, &id)[0];
             found.credits_posted.get() as i128 - found.debits_posted.get() as i128
         };

@@ -13,6 +13,7 @@ use transaction::sequence::Sequence;
 use transaction::{Ask, address, numbers};
 use zerocopy::{FromBytes, IntoBytes};
 
+use crate::bank::transfer_statuses;
 use crate::world::{World, transfer};
 
 const PAYER: u64 = address::of(1, 0);
@@ -81,7 +82,7 @@ fn run(
         carrier.take_news().iter().for_each(|news| drop(ask(news)));
         let asks = carrier.asks();
         if asks.is_empty() {
-            return Some(statuses(&carrier.results()[0]));
+            return Some(transfer_statuses(&carrier.results()[0]));
         }
         let answers: Vec<Vec<u8>> = asks.iter().map(&mut ask).collect();
         carrier.answered(&answers).expect("they fit");
@@ -89,22 +90,9 @@ fn run(
     None
 }
 
-fn statuses(results: &[CreateResult]) -> Vec<S> {
-    results
-        .iter()
-        .filter_map(CreateResult::transfer_status)
-        .collect()
-}
-
 fn pay(world: &mut World, client: u128, events: &[(u64, Transfer)]) -> Vec<S> {
     let mut carrier = coordinator(world, client, events);
     run(world, &mut carrier, 20, None).expect("nothing is in its way")
-}
-
-fn has(world: &World, (group, event): &(u64, Transfer)) -> bool {
-    world.groups[world.at(*group)]
-        .transfer(event.id.get())
-        .is_some()
 }
 
 /// Resets a group to its initial state, as a restore from an old backup does.
@@ -174,7 +162,7 @@ fn the_second_decider_decides_when_the_first_is_dead_and_a_sole_one_holds_no_mon
         assert!(
             events
                 .iter()
-                .all(|event| has(&world, event) == (deciders == 2))
+                .all(|event| world.has_transfer(event) == (deciders == 2))
         );
         assert_eq!(world.check_books(), Ok(()));
     }
@@ -194,9 +182,12 @@ fn a_record_answers_only_for_the_events_that_it_was_made_for() {
         for news in carrier.news() {
             world.ask_from(1, &news);
         }
-        let happened: Vec<bool> = events.iter().map(|event| has(&world, event)).collect();
+        let happened: Vec<bool> = events
+            .iter()
+            .map(|event| world.has_transfer(event))
+            .collect();
         put_back(&mut world, PAYER);
-        (statuses(&carrier.results()[0]), happened)
+        (transfer_statuses(&carrier.results()[0]), happened)
     };
     assert_eq!(pay_under_one_number(50), (CREATED.into(), vec![true; 2]));
     let refused = vec![S::LinkedEventFailed, S::IdAlreadyFailed];
@@ -216,7 +207,7 @@ fn a_chain_whose_number_is_taken_goes_on_under_the_next() {
                 run(&mut world, &mut carrier, 30, None),
                 Some(CREATED.into())
             );
-            assert!(events.iter().all(|event| has(&world, event)));
+            assert!(events.iter().all(|event| world.has_transfer(event)));
             restored
                 .into_iter()
                 .for_each(|group| put_back(&mut world, group));
@@ -231,10 +222,10 @@ fn a_payee_follows_the_gate_when_the_decider_has_lost_its_decision() {
     let mut carrier = coordinator(&world, 1, &events);
     // After five rounds the payer has posted. The notification to the payee is never sent.
     assert_eq!(run(&mut world, &mut carrier, 5, None), None);
-    assert!(has(&world, &events[0]) && !has(&world, &events[1]));
+    assert!(world.has_transfer(&events[0]) && !world.has_transfer(&events[1]));
     put_back(&mut world, decider);
     assert_eq!(world.settle(), Ok(()));
-    assert!(has(&world, &events[1]));
+    assert!(world.has_transfer(&events[1]));
 }
 
 #[test]
@@ -253,7 +244,7 @@ fn closing_waits_for_an_intent_on_the_account() {
         let reply = world.send(1, operation::CREATE_TRANSFERS, closing.as_bytes());
         (
             is_held,
-            statuses(<[CreateResult]>::ref_from_bytes(&reply).expect("results")),
+            transfer_statuses(<[CreateResult]>::ref_from_bytes(&reply).expect("results")),
         )
     };
     assert_eq!(run(&mut world, &mut carrier, 1, None), None);

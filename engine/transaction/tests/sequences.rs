@@ -172,7 +172,7 @@ fn bank(customers: u128) -> Cluster {
     Cluster::new(2, &Vec::from_iter(ids.map(account)))
 }
 
-fn pay(id: u128, (debit, credit): (u128, u128), amount: u128, flags: F) -> Transfer {
+fn pay(id: u128, debit: u128, credit: u128, amount: u128, flags: F) -> Transfer {
     Transfer {
         flags: flags.0.into(),
         ..Transfer::new(id, (debit / 1_000) as u32, 1)
@@ -189,7 +189,8 @@ fn exchanges_in_both_directions_take_a_few_rounds_with_and_without_failures() {
             let funds = |at| {
                 pay(
                     ledger + at,
-                    (ledger + 1, ledger + at),
+                    ledger + 1,
+                    ledger + at,
                     if at == 2 { 9_000 } else { 10 },
                     F::NONE,
                 )
@@ -204,8 +205,8 @@ fn exchanges_in_both_directions_take_a_few_rounds_with_and_without_failures() {
             let (from, to) = [(1_000, 2_000), (2_000, 1_000)][at as usize % 2];
             let amount = if fails(at) { 11 } else { 10 };
             [
-                pay(10_000 + at, (to + 2, to + at), 9, F::LINKED),
-                pay(20_000 + at, (from + at, from + 2), amount, F::NONE),
+                pay(10_000 + at, to + 2, to + at, 9, F::LINKED),
+                pay(20_000 + at, from + at, from + 2, amount, F::NONE),
             ]
         };
         let events: Vec<Transfer> = (3..403).flat_map(exchange).collect();
@@ -224,12 +225,12 @@ fn exchanges_in_both_directions_take_a_few_rounds_with_and_without_failures() {
 fn a_pending_transfer_does_not_expire_while_an_intent_posts_it() {
     for posts in [true, false] {
         let mut bank = bank(1);
-        let mut pending = pay(1, (1_001, 1_003), 5, F::PENDING);
+        let mut pending = pay(1, 1_001, 1_003, 5, F::PENDING);
         pending.timeout.set(1);
         bank.create(1, &[pending]);
-        let mut post = pay(2, (1_001, 1_003), 5, F::POST_PENDING_TRANSFER | F::LINKED);
+        let mut post = pay(2, 1_001, 1_003, 5, F::POST_PENDING_TRANSFER | F::LINKED);
         post.pending_id.set(1);
-        let other = pay(3, (if posts { 2_001 } else { 2_002 }, 2_003), 1, F::NONE);
+        let other = pay(3, if posts { 2_001 } else { 2_002 }, 2_003, 1, F::NONE);
         let mut coordinator = bank.coordinator(1, &[post, other]);
         coordinator.step(&mut bank);
         bank.now += 2_000_000_000;
@@ -258,19 +259,14 @@ fn imported_chains_keep_their_timestamps_and_nothing_comes_between() {
     bank.now += 1_000_000;
     let event = |at: u64| {
         let ledger = 1_000 + u128::from(at % 2) * 1_000;
-        let mut event = pay(
-            at.into(),
-            (ledger + 1, ledger + 3),
-            1,
-            flags[at as usize % 2],
-        );
+        let mut event = pay(at.into(), ledger + 1, ledger + 3, 1, flags[at as usize % 2]);
         event.timestamp.set(start + at);
         event
     };
     let events: Vec<Transfer> = (2..6).map(event).collect();
     let mut coordinator = bank.coordinator(1, &events);
     coordinator.step(&mut bank);
-    let unrelated = pay(9, (1_001, 1_002), 1, F::NONE);
+    let unrelated = pay(9, 1_001, 1_002, 1, F::NONE);
     assert_eq!(
         statuses(&bank.create(1, &[unrelated])),
         [S::PendingsFull.number()]

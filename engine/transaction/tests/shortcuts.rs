@@ -1,7 +1,7 @@
 //! Tests payments whose payee votes straight to the decision cluster, with real ledgers.
 
 use ledger::instruction::operation::RESOLVE;
-use ledger::status::{CreateResult, CreateTransferStatus as S};
+use ledger::status::CreateTransferStatus as S;
 use ledger::transaction::{Resolve, State};
 use ledger::transfer::{Transfer, TransferFlags};
 use transaction::carrier::{Across, Chain};
@@ -11,6 +11,7 @@ use transaction::votes::{self, BallotBox};
 use transaction::{Ask, address, numbers};
 use zerocopy::{FromBytes, IntoBytes};
 
+use crate::bank::transfer_statuses;
 use crate::carriers::{Mutant, plant};
 use crate::world::{World, transfer};
 
@@ -94,11 +95,6 @@ impl Bank {
         sequence.answered(&answers).expect("they fit");
         !asks.is_empty()
     }
-
-    fn has(&self, (group, event): &(u64, Transfer)) -> bool {
-        let ledger = &self.world.groups[self.world.at(*group)];
-        ledger.transfer(event.id.get()).is_some()
-    }
 }
 
 /// Returns a payment with the ids `id` and `id + 1`, which takes this amount from an account of the payee.
@@ -126,13 +122,7 @@ fn coordinator(payments: &[Vec<(u64, Transfer)>], is_shortcut: bool) -> Sequence
 }
 
 fn statuses(sequence: &Sequence) -> Vec<Vec<S>> {
-    let of = |results: &Vec<CreateResult>| {
-        results
-            .iter()
-            .filter_map(CreateResult::transfer_status)
-            .collect()
-    };
-    sequence.results().iter().map(of).collect()
+    Vec::from_iter(sequence.results().iter().map(|one| transfer_statuses(one)))
 }
 
 #[test]
@@ -143,7 +133,10 @@ fn posts_and_refusals_wait_for_other_regions_once_instead_of_twice() {
         while bank.round(&mut sequence) {}
         assert_eq!(statuses(&sequence), [CREATED, REFUSED, CREATED]);
         assert_eq!((bank.trips, bank.now), (trips, 0));
-        let posted = payments.concat().into_iter().map(|one| bank.has(&one));
+        let posted = payments
+            .concat()
+            .into_iter()
+            .map(|one| bank.world.has_transfer(&one));
         assert!(posted.eq([true, true, false, false, true, true]));
         // The refusal has used up the payee's id, as in one group.
         let mut again = coordinator(&[[payment(9, 1)[0], payment(3, 1)[1]].into()], is_shortcut);
@@ -225,7 +218,10 @@ fn compete(seed: u64) -> Result<usize, &'static str> {
     let mut made = 0;
     for (events, told) in payments.iter().zip(told) {
         let is_made = told == CREATED;
-        if events.iter().any(|event| bank.has(event) != is_made) {
+        if events
+            .iter()
+            .any(|event| bank.world.has_transfer(event) != is_made)
+        {
             return Err("a payment is whole or absent, as its answer says");
         }
         made += usize::from(is_made);

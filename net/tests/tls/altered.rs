@@ -57,8 +57,10 @@ impl Socket for Pipe {
 /// Sends `bytes` bytes from a client to a node, and returns how many arrive. The stream is split
 /// into pieces of `cut` bytes, and its byte at offset `at` is XORed with `flip`.
 fn arrived(
-    (node, client): (&Reception, &wrong::Shown),
-    (at, flip): (usize, u8),
+    node: &Reception,
+    client: &wrong::Shown,
+    at: usize,
+    flip: u8,
     cut: usize,
     bytes: usize,
 ) -> usize {
@@ -117,7 +119,7 @@ fn bytes_that_are_altered_on_the_way_never_arrive() {
         takes_plain: false,
     };
     let client = authorities.clients.sign(&Wish::holder("client/a"));
-    let good = |cut| arrived((&node, &client), (0, 0), cut, BYTES);
+    let good = |cut| arrived(&node, &client, 0, 0, cut, BYTES);
     assert_eq!([1 << 20, 1000, 7].map(good), [BYTES; 3]);
     let config = cases(400);
     let (begun, whole) = (Cell::new(0), Cell::new(0));
@@ -126,7 +128,7 @@ fn bytes_that_are_altered_on_the_way_never_arrive() {
     let altered = (places, 1..=255_u8, prop_oneof![1..100_usize, Just(1 << 20)]);
     proptest::test_runner::TestRunner::new(config)
         .run(&altered, |(at, flip, cut)| {
-            let taken = arrived((&node, &client), (at, flip), cut, BYTES);
+            let taken = arrived(&node, &client, at, flip, cut, BYTES);
             begun.set(begun.get() + usize::from(taken > 0));
             whole.set(whole.get() + usize::from(taken == BYTES));
             Ok(())
@@ -138,17 +140,21 @@ fn bytes_that_are_altered_on_the_way_never_arrive() {
     assert!(whole.get() < 8, "{whole:?}");
 }
 
+/// Puts the client's pending bytes into the node's socket.
+pub(super) fn deliver(wire: &mut Wire<Pipe>, tls: &mut rustls::ClientConnection) {
+    while tls.wants_write() {
+        let socket = &mut wire.socket_mut().came;
+        tls.write_tls(socket).expect("memory takes it");
+    }
+}
+
 /// Passes the client's pending bytes to the node and the node's answer back, and returns the result
 /// of the node's read.
 pub(super) fn carry(
     wire: &mut Wire<Pipe>,
     tls: &mut rustls::ClientConnection,
 ) -> std::io::Result<usize> {
-    while tls.wants_write() {
-        let mut flight = Vec::new();
-        tls.write_tls(&mut flight).expect("memory takes it");
-        wire.socket_mut().came.extend(flight);
-    }
+    deliver(wire, tls);
     let read = wire.read(&mut [0; 100]);
     let answer = std::mem::take(&mut wire.socket_mut().left);
     let mut answer = &answer[..];
@@ -164,7 +170,10 @@ pub(super) fn is_waiting(read: &std::io::Result<usize>) -> bool {
 }
 
 /// Returns the node's side and the client's side of a connection after the TLS handshake.
-fn greeted() -> (Wire<Pipe>, rustls::ClientConnection) {
+/// `change` adjusts the client's configuration.
+pub(super) fn greeted(
+    change: impl FnOnce(&mut rustls::ClientConfig),
+) -> (Wire<Pipe>, rustls::ClientConnection) {
     let authorities = Authorities::new();
     let node = Reception {
         credentials: authorities.credentials("node/1"),
@@ -172,7 +181,10 @@ fn greeted() -> (Wire<Pipe>, rustls::ClientConnection) {
     };
     let client = authorities.clients.sign(&Wish::holder("client/a"));
     let mut wire = Wire::accepted(Pipe::default(), Some(&node), Protocol::Quorate);
-    let mut tls = wrong::greeting(Some(client));
+    let mut config = wrong::config(Some(client));
+    change(&mut config);
+    let name = "any".try_into().expect("a name");
+    let mut tls = rustls::ClientConnection::new(Arc::new(config), name).expect("a client");
     while tls.is_handshaking() || tls.wants_write() {
         assert!(is_waiting(&carry(&mut wire, &mut tls)));
     }
@@ -181,14 +193,10 @@ fn greeted() -> (Wire<Pipe>, rustls::ClientConnection) {
 
 #[test]
 fn requests_for_new_keys_are_answered_once_and_cannot_go_on_for_ever() {
-    let (mut wire, mut tls) = greeted();
+    let (mut wire, mut tls) = greeted(|_| ());
     let mut ask = |count: usize, wire: &mut Wire<Pipe>| {
         (0..count).for_each(|_| tls.refresh_traffic_keys().expect("TLS 1.3"));
-        while tls.wants_write() {
-            let mut flight = Vec::new();
-            tls.write_tls(&mut flight).expect("memory takes it");
-            wire.socket_mut().came.extend(flight);
-        }
+        deliver(wire, &mut tls);
         wire.read(&mut [0; 100])
     };
     assert!(is_waiting(&ask(20, &mut wire)));
@@ -201,14 +209,14 @@ fn requests_for_new_keys_are_answered_once_and_cannot_go_on_for_ever() {
 
 #[test]
 fn a_goodbye_ends_the_connection_at_once() {
-    let (mut wire, mut tls) = greeted();
+    let (mut wire, mut tls) = greeted(|_| ());
     tls.send_close_notify();
     assert_eq!(carry(&mut wire, &mut tls).expect("an end"), 0);
 }
 
 #[test]
 fn who_sends_on_after_a_fault_does_not_keep_the_core() {
-    let (mut wire, _) = greeted();
+    let (mut wire, _) = greeted(|_| ());
     wire.socket_mut().came.extend(vec![1; 8 * MIB]);
     assert!(wire.read(&mut [0; 100]).is_err());
     assert_eq!(wire.read(&mut [0; 100]).expect("an end"), 0);

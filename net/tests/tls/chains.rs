@@ -8,7 +8,7 @@ use rcgen::KeyUsagePurpose::{CrlSign, DigitalSignature, KeyCertSign, KeyEncipher
 use rcgen::{BasicConstraints, CertificateParams, IsCa, date_time_ymd};
 use rustls::AlertDescription;
 
-use super::altered::{Pipe, is_waiting};
+use super::altered::{Pipe, deliver, is_waiting};
 use super::*;
 use crate::authority::Authority;
 
@@ -55,11 +55,7 @@ fn refusal(files: &Files) -> (String, rustls::Error, Vec<String>) {
     let mut client = wrong::greeting(Some((files.certificate.clone(), files.key.clone())));
     loop {
         assert!(client.wants_write(), "it is accepted");
-        while client.wants_write() {
-            client
-                .write_tls(&mut node.socket_mut().came)
-                .expect("memory takes it");
-        }
+        deliver(&mut node, &mut client);
         let error = node.read(&mut [0; 100]).expect_err("no data was sent");
         let answer = std::mem::take(&mut node.socket_mut().left);
         client.read_tls(&mut &answer[..]).expect("memory gives it");
@@ -262,14 +258,7 @@ fn a_serial_number_with_its_top_bit_set_is_revoked_as_openssl_prints_it() {
 fn idle_peers_are_parted_when_a_certificate_ends() {
     let authorities = Authorities::new();
     let shown = ["node/1", "node/2"].map(|holder| authorities.credentials(holder));
-    let mut nodes = Nodes::start_as(
-        2,
-        |_| (),
-        |node, transport| secured(transport, &shown[node as usize - 1], false),
-    );
-    nodes.until("they are connected", |nodes| {
-        nodes.peer(0, 2).is_some() && nodes.peer(1, 1).is_some()
-    });
+    let mut nodes = connected_nodes(&shown);
     let connection = nodes.peer(0, 2);
     shown[0].set_time(shown[1].certificate().until + 1);
     nodes.until("the connection has ended", |nodes| {

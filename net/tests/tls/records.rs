@@ -5,14 +5,13 @@
 
 use std::sync::Mutex;
 
-use net::tls::credentials::Protocol;
 use net::tls::stream::Wire;
 use ring::{aead, hkdf};
 use rustls::AlertDescription;
 
-use super::altered::{Pipe, carry, is_waiting};
+use super::altered::{Pipe, greeted};
 use super::*;
-use crate::sockets::bytes_of;
+use crate::world::{bytes_of, client_hello, request_frame};
 
 const ALERT: u8 = 21;
 const HANDSHAKE: u8 = 22;
@@ -53,20 +52,8 @@ struct ByHand {
 
 impl ByHand {
     fn new() -> ByHand {
-        let authorities = Authorities::new();
-        let reception = Reception {
-            credentials: authorities.credentials("node/1"),
-            takes_plain: false,
-        };
-        let mut node = Wire::accepted(Pipe::default(), Some(&reception), Protocol::Quorate);
         let secret = Arc::new(Secret::default());
-        let mut config = wrong::config(Some(authorities.clients.sign(&Wish::holder("client/a"))));
-        config.key_log = secret.clone();
-        let name = "any".try_into().expect("a name");
-        let mut client = rustls::ClientConnection::new(Arc::new(config), name).expect("a client");
-        while client.is_handshaking() || client.wants_write() {
-            assert!(is_waiting(&carry(&mut node, &mut client)));
-        }
+        let (node, client) = greeted(|config| config.key_log = secret.clone());
         let suite = client.negotiated_cipher_suite().map(|suite| suite.suite());
         assert_eq!(suite, Some(rustls::CipherSuite::TLS13_AES_256_GCM_SHA384));
         let secret = secret.0.lock().expect("one thread").clone();
@@ -198,23 +185,15 @@ fn patient_node(authorities: &Authorities) -> Nodes {
 
 #[test]
 fn requests_before_close_notify_are_answered_and_the_node_ends_with_its_own() {
-    use net::frame::{Codec, Kind};
     let authorities = Authorities::new();
     let body = Bytes::from_static(b"the last request");
     serve_on(patient_node(&authorities), |address| {
         for ends_its_writing in [false, true] {
             let shown = authorities.clients.sign(&Wish::holder("client/a"));
             let mut stream = wrong::stranger(address, Some(shown));
-            let hello = net::handshake::Hello::from_client(CLUSTER, Codec::None);
-            let request = net::transport::Outgoing {
-                kind: Kind::REQUEST,
-                head: RequestHead::default().encode().to_vec(),
-                bulk_crc: crc(&body),
-                bulk: vec![body.clone()],
-                token: 0,
-            };
+            let request = bytes_of(CLUSTER, request_frame(body.clone()));
             stream.flush().expect("the handshake is done");
-            let bytes = [bytes_of(hello.encode()), bytes_of(request)].concat();
+            let bytes = [client_hello(), request].concat();
             stream.conn.writer().write_all(&bytes).expect("room");
             stream.conn.send_close_notify();
             stream.flush().expect("it is taken");

@@ -1,15 +1,13 @@
 //! Tests of replacing certificates and traffic keys while connections are open.
 
-use net::frame::{Codec, Kind};
-use net::handshake::Hello;
+use net::frame::Kind;
 use net::inbound::Inbound;
 use net::limits::FrameLimits;
 use net::pool::Pool;
 use net::tls::credentials::Files;
-use net::transport::Outgoing;
 
 use super::*;
-use crate::sockets::bytes_of;
+use crate::world::{bytes_of, client_hello, request_frame};
 
 #[test]
 fn certificates_are_exchanged_while_connections_go_on() {
@@ -90,8 +88,7 @@ fn keys_of_a_connection_are_exchanged_with_a_foreign_tls_library() {
             address,
             Some(authorities.clients.sign(&Wish::holder("client/a"))),
         );
-        let hello = bytes_of(Hello::from_client(CLUSTER, Codec::None).encode());
-        stream.write_all(&hello).expect("it is taken");
+        stream.write_all(&client_hello()).expect("it is taken");
         let mut inbound = Inbound::new(Pool::new(64 * MIB), FrameLimits::PEER, CLUSTER);
         let mut next = |stream: &mut wrong::Stranger| loop {
             if let Some(frame) = inbound.next_frame().expect("whole frames") {
@@ -106,14 +103,8 @@ fn keys_of_a_connection_are_exchanged_with_a_foreign_tls_library() {
         // In a debug build, the node updates its traffic key after every megabyte.
         for round in 0..16 {
             let body = bulk(round, MIB / 2);
-            let request = Outgoing {
-                kind: Kind::REQUEST,
-                head: RequestHead::default().encode().to_vec(),
-                bulk_crc: crc(&body),
-                bulk: vec![body.clone()],
-                token: 0,
-            };
-            stream.write_all(&bytes_of(request)).expect("it is taken");
+            let request = bytes_of(CLUSTER, request_frame(body.clone()));
+            stream.write_all(&request).expect("it is taken");
             assert_eq!(next(&mut stream).bulk, body);
             stream
                 .conn

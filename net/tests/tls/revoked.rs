@@ -64,14 +64,7 @@ fn a_node_that_is_revoked_loses_its_peers() {
     let shown = files
         .each_ref()
         .map(|files| Arc::new(Credentials::new(files).expect("good files")));
-    let mut nodes = Nodes::start_as(
-        2,
-        |_| (),
-        |node, transport| secured(transport, &shown[node as usize - 1], false),
-    );
-    nodes.until("they are connected", |nodes| {
-        nodes.peer(0, 2).is_some() && nodes.peer(1, 1).is_some()
-    });
+    let mut nodes = connected_nodes(&shown);
     let list = format!("node/2 {}", shown[1].certificate().serial);
     let revoked = shown[0].exchange(&with_list(&files[0], &list), 0);
     revoked.expect("a good list");

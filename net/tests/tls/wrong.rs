@@ -4,8 +4,6 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 
-use net::frame::Codec;
-use net::handshake::Hello;
 use rcgen::ExtendedKeyUsagePurpose;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::pem::PemObject;
@@ -14,8 +12,8 @@ use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme, StreamOwned};
 
 use super::{node, reasons};
 use crate::authority::{Authorities, Authority, Wish};
-use crate::sockets::{PATIENCE, bytes_of, serve_on};
-use crate::world::CLUSTER;
+use crate::sockets::{PATIENCE, serve_on};
+use crate::world::client_hello;
 
 /// A verifier that accepts any server. The tests use it in a plain rustls client, which presents
 /// certificates that Quorate's client would refuse to load.
@@ -81,7 +79,7 @@ pub(super) fn config(shown: Option<Shown>) -> ClientConfig {
     let builder = builder
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(Credulous));
-    let config = match shown {
+    let mut config = match shown {
         None => builder.with_no_client_auth(),
         Some((certificate, key)) => {
             let chain: Result<_, _> = CertificateDer::pem_slice_iter(&certificate).collect();
@@ -90,7 +88,6 @@ pub(super) fn config(shown: Option<Shown>) -> ClientConfig {
             config.expect("they belong together")
         }
     };
-    let mut config = config;
     config.alpn_protocols = vec![b"quorate".to_vec()];
     config
 }
@@ -108,9 +105,8 @@ pub(super) fn stranger(address: SocketAddr, shown: Option<Shown>) -> Stranger {
 /// TLS alert.
 fn show(address: SocketAddr, shown: Option<Shown>) {
     let mut stream = stranger(address, shown);
-    let hello = bytes_of(Hello::from_client(CLUSTER, Codec::None).encode());
     // The write may fail, because the node may already have refused the certificate.
-    let _ = stream.write_all(&hello);
+    let _ = stream.write_all(&client_hello());
     let refused = stream
         .read(&mut [0; 100])
         .expect_err("a wrong certificate is refused");

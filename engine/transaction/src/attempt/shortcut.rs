@@ -51,8 +51,8 @@ impl CommitAttempt {
 
     /// Returns the request that lets the decider decide as soon as the payee has voted.
     pub(super) fn decision_by_vote(&self) -> Option<Question> {
-        let subject = (self.number, self.order?.fingerprint, self.payee()?);
-        Some(self.resolving(self.decider, &votes::awaiting(subject)))
+        let resolve = votes::awaiting(self.number, self.order?.fingerprint, self.payee()?);
+        Some(self.resolving(self.decider, &resolve))
     }
 
     /// Returns the step that applies the decision, if the shortcut has brought one.

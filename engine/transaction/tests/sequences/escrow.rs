@@ -14,10 +14,10 @@ const CUSTOMER: u128 = 1_003;
 /// Returns a bank whose customer has 10, and a coordinator whose open intent takes 5 of it.
 fn with_open_intent() -> (Cluster, Coordinator) {
     let mut bank = bank(1);
-    bank.create(1, &[pay(1, (1_001, CUSTOMER), 10, F::NONE)]);
+    bank.create(1, &[pay(1, 1_001, CUSTOMER, 10, F::NONE)]);
     let chain = [
-        pay(2, (CUSTOMER, 1_001), 5, F::LINKED),
-        pay(3, (2_001, 2_003), 5, F::NONE),
+        pay(2, CUSTOMER, 1_001, 5, F::LINKED),
+        pay(3, 2_001, 2_003, 5, F::NONE),
     ];
     let mut coordinator = bank.coordinator(1, &chain);
     coordinator.step(&mut bank);
@@ -28,9 +28,9 @@ fn with_open_intent() -> (Cluster, Coordinator) {
 fn a_chain_that_voids_its_own_pending_transfer_cannot_spend_what_an_intent_needs() {
     let (mut bank, mut first) = with_open_intent();
     let chain = [
-        pay(4, (CUSTOMER, 1_001), 5, F::PENDING | F::LINKED),
-        pay(5, (CUSTOMER, 1_001), 5, F::LINKED).voiding(4),
-        pay(6, (CUSTOMER, 1_001), 10, F::NONE),
+        pay(4, CUSTOMER, 1_001, 5, F::PENDING | F::LINKED),
+        pay(5, CUSTOMER, 1_001, 5, F::LINKED).voiding(4),
+        pay(6, CUSTOMER, 1_001, 10, F::NONE),
     ];
     let mut second = bank.coordinator(2, &chain);
     second.step(&mut bank);
@@ -46,8 +46,8 @@ fn a_balancing_transfer_waits_although_its_amount_is_more_than_it_can_move() {
     let operation = ledger::instruction::operation::CREATE_ACCOUNTS;
     bank.send(1, operation, accounts.as_bytes());
     // Balancing this account takes 8 from the customer.
-    bank.create(1, &[pay(5, (1_009, 1_002), 8, F::NONE)]);
-    let balancing = [pay(6, (CUSTOMER, 1_009), u128::MAX, F::BALANCING_CREDIT)];
+    bank.create(1, &[pay(5, 1_009, 1_002, 8, F::NONE)]);
+    let balancing = [pay(6, CUSTOMER, 1_009, u128::MAX, F::BALANCING_CREDIT)];
     assert!(bank.groups[1].is_held(CREATE_TRANSFERS, balancing.as_bytes()));
     first.finish(&mut bank);
     let told = statuses(&bank.create(1, &balancing));
@@ -57,9 +57,9 @@ fn a_balancing_transfer_waits_although_its_amount_is_more_than_it_can_move() {
 #[test]
 fn an_expiry_does_not_hold_a_request_that_was_found_not_to_wait() {
     let (mut bank, _) = with_open_intent();
-    bank.create(1, &[pay(4, (CUSTOMER, 1_001), 5, F::NONE).pending(1)]);
+    bank.create(1, &[pay(4, CUSTOMER, 1_001, 5, F::NONE).pending(1)]);
     bank.now += 2_000_000_000;
-    let events: [Transfer; 1] = [pay(5, (CUSTOMER, 1_001), 8, F::NONE)];
+    let events: [Transfer; 1] = [pay(5, CUSTOMER, 1_001, 8, F::NONE)];
     assert!(!bank.groups[1].is_held(CREATE_TRANSFERS, events.as_bytes()));
     let told = statuses(&bank.create(1, &events));
     assert_eq!(told, [S::ExceedsCredits.number()]);

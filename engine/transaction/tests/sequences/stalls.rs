@@ -13,17 +13,17 @@ use crate::carriers::{Mutant, plant};
 /// Runs a slow request beside the resolvers, and returns the number of its voided transactions.
 fn voids_of_a_slow_request() -> usize {
     let mut bank = bank(2);
-    bank.create(1, &[pay(1, (1_001, 1_003), 5, F::NONE)]);
+    bank.create(1, &[pay(1, 1_001, 1_003, 5, F::NONE)]);
     // Each chain passes the same money on, while group 0 accepts all its parts at once.
     let chain = |at: u128| {
         let (from, to) = (1_003 + at % 2, 1_004 - at % 2);
         [
-            pay(100 + at, (2_001, 2_003), 1, F::LINKED),
-            pay(200 + at, (from, to), 5, F::NONE),
+            pay(100 + at, 2_001, 2_003, 1, F::LINKED),
+            pay(200 + at, from, to, 5, F::NONE),
         ]
     };
     let mut events: Vec<Transfer> = (0..40).flat_map(chain).collect();
-    events.push(pay(300, (2_004, 2_003), 1, F::NONE));
+    events.push(pay(300, 2_004, 2_003, 1, F::NONE));
     let mut coordinator = bank.coordinator(1, &events);
     while coordinator.step(&mut bank) {
         bank.now += 100_000_000;
@@ -45,8 +45,8 @@ fn resolvers_leave_a_slow_request_alone() {
 
 #[test]
 fn a_resolver_spends_only_the_id_of_the_first_failed_event() {
-    let fails = |id, ledger: u128, flags| pay(id, (ledger + 3, ledger + 1), 1, flags);
-    let passes = pay(1, (1_001, 1_002), 1, F::LINKED);
+    let fails = |id, ledger: u128, flags| pay(id, ledger + 3, ledger + 1, 1, flags);
+    let passes = pay(1, 1_001, 1_002, 1, F::LINKED);
     // Group 1 decides both chains, and both groups object with the same status.
     for chain in [
         vec![fails(2, 1_000, F::LINKED), fails(3, 2_000, F::NONE)],
@@ -61,7 +61,7 @@ fn a_resolver_spends_only_the_id_of_the_first_failed_event() {
         bank.resolve(0);
         let again = chain[chain.len() - 2..].iter().map(|event| {
             let ledger = u128::from(event.ledger.get()) * 1_000;
-            let valid = pay(event.id.get(), (ledger + 1, ledger + 2), 1, F::NONE);
+            let valid = pay(event.id.get(), ledger + 1, ledger + 2, 1, F::NONE);
             bank.create(bank.group_of(event.ledger.get()), &[valid])[0]
         });
         let expected = [S::IdAlreadyFailed, S::Created].map(S::number);
@@ -74,11 +74,11 @@ fn a_chain_fails_as_in_one_group_if_a_table_is_full() {
     let accounts = [1_001, 1_002, 2_001, 2_002].map(|id| Account::new(id, id as u32 / 1_000, 1));
     let mut bank = Cluster::new(2, &accounts);
     let ids = 10..10 + LIMITS.pendings_max as u128;
-    let pendings = Vec::from_iter(ids.map(|id| pay(id, (2_001, 2_002), 1, F::PENDING)));
+    let pendings = Vec::from_iter(ids.map(|id| pay(id, 2_001, 2_002, 1, F::PENDING)));
     (pendings.chunks(4_000)).for_each(|batch| _ = bank.create(0, batch));
     let chain = [
-        pay(1, (1_001, 1_002), 1, F::LINKED),
-        pay(2, (2_001, 2_002), 1, F::PENDING),
+        pay(1, 1_001, 1_002, 1, F::LINKED),
+        pay(2, 2_001, 2_002, 1, F::PENDING),
     ];
     let mut coordinator = bank.coordinator(1, &chain);
     let expected = [S::LinkedEventFailed, S::PendingsFull].map(S::number);

@@ -19,7 +19,7 @@ const SECOND: u64 = 1_000_000_000;
 /// Returns a bank whose customer has 1,000.
 fn funded() -> Cluster {
     let mut bank = bank(1).with_lines();
-    bank.create(1, &[pay(1, (1_001, CUSTOMER), 1_000, F::NONE)]);
+    bank.create(1, &[pay(1, 1_001, CUSTOMER, 1_000, F::NONE)]);
     bank
 }
 
@@ -27,8 +27,8 @@ fn funded() -> Cluster {
 fn begin_exchange(bank: &mut Cluster, number: u64, amount: u128) -> Coordinator {
     let id = 100 * u128::from(number);
     let chain = [
-        pay(id, (CUSTOMER, 1_001), amount, F::LINKED),
-        pay(id + 1, (2_001, 2_003), amount, F::NONE),
+        pay(id, CUSTOMER, 1_001, amount, F::LINKED),
+        pay(id + 1, 2_001, 2_003, amount, F::NONE),
     ];
     let mut coordinator = bank.coordinator(number, &chain);
     while coordinator.rounds == 0 {
@@ -38,7 +38,7 @@ fn begin_exchange(bank: &mut Cluster, number: u64, amount: u128) -> Coordinator 
 }
 
 fn sweep() -> [Transfer; 1] {
-    [pay(2, (CUSTOMER, 1_001), 10, F::BALANCING_DEBIT)]
+    [pay(2, CUSTOMER, 1_001, 10, F::BALANCING_DEBIT)]
 }
 
 /// Returns the number of exchanges that begin before a balancing transfer gets its turn. Each begins before
@@ -88,16 +88,15 @@ fn an_event_that_waits_for_a_stuck_intent_bars_others_only_for_a_second() {
 fn a_chain_counts_on_what_it_pays_in_but_the_next_event_does_not() {
     let mut bank = funded();
     let _open = begin_exchange(&mut bank, 1, 600);
-    let (pay_in, pay_out) = ((1_001, CUSTOMER), (CUSTOMER, 1_001));
     let failing = [
-        pay(2, pay_in, 700, F::LINKED),
-        pay(3, (1_002, 1_001), 1, F::NONE),
-        pay(4, pay_out, 700, F::NONE),
+        pay(2, 1_001, CUSTOMER, 700, F::LINKED),
+        pay(3, 1_002, 1_001, 1, F::NONE),
+        pay(4, CUSTOMER, 1_001, 700, F::NONE),
     ];
     assert_eq!(bank.write(1, CREATE_TRANSFERS, failing.as_bytes()), None);
     let chain = [
-        pay(5, pay_in, 700, F::LINKED),
-        pay(6, pay_out, 700, F::NONE),
+        pay(5, 1_001, CUSTOMER, 700, F::LINKED),
+        pay(6, CUSTOMER, 1_001, 700, F::NONE),
     ];
     assert_eq!(
         bank.write(1, CREATE_TRANSFERS, chain.as_bytes()),
