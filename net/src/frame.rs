@@ -422,26 +422,15 @@ mod tests {
 
     #[test]
     fn a_bomb_is_refused_by_its_header() {
-        let bomb = Header {
+        let compressed = |raw_bulk_len| Header {
             codec: Codec::Lz4,
             bulk_len: 100,
-            raw_bulk_len: 25_501,
+            raw_bulk_len,
             ..header()
         };
+        let [bomb, grown, honest] = [25_501, 100, 25_500].map(compressed);
         assert_eq!(decode(&bomb.encode()), Err(FrameError::CodecLengths));
-        let grown = Header {
-            codec: Codec::Lz4,
-            bulk_len: 100,
-            raw_bulk_len: 100,
-            ..header()
-        };
         assert_eq!(decode(&grown.encode()), Err(FrameError::CodecLengths));
-        let honest = Header {
-            codec: Codec::Lz4,
-            bulk_len: 100,
-            raw_bulk_len: 25_500,
-            ..header()
-        };
         assert_eq!(decode(&honest.encode()), Ok(honest));
     }
 

@@ -166,6 +166,14 @@ pub(crate) fn serve_on<T: Send>(
     (result, nodes.transports.remove(0))
 }
 
+/// Returns the reason with which the node has refused or closed a client's connection.
+pub(crate) fn refusal_of(error: ClientError) -> Refusal {
+    match error {
+        ClientError::Session(SessionError::ToldOff(refusal)) => refusal,
+        other => panic!("{other}"),
+    }
+}
+
 fn connect(address: SocketAddr) -> ClientConnection {
     ClientConnection::connect(address, CLUSTER, PATIENCE).expect("the node answers")
 }
@@ -326,11 +334,7 @@ fn packed_bulk_travels_both_ways_where_the_client_wishes_it() {
 fn a_client_of_another_cluster_learns_why() {
     let ((), node) = serve(|address| {
         let error = ClientConnection::connect(address, 5, PATIENCE).expect_err("another cluster");
-        let expected = SessionError::ToldOff(Refusal::WrongCluster(CLUSTER));
-        assert!(
-            matches!(error, ClientError::Session(told) if told == expected),
-            "{error}"
-        );
+        assert_eq!(refusal_of(error), Refusal::WrongCluster(CLUSTER));
     });
     assert_eq!(node.counters().refused_for(Refusal::WrongCluster(0)), 1);
 }
@@ -594,11 +598,7 @@ fn a_node_that_shuts_down_says_so() {
     nodes.transports[0].shut_down();
     nodes.until("all is said", |nodes| nodes.transports[0].is_quiet());
     let error = client.join().expect("no panic");
-    let expected = SessionError::ToldOff(Refusal::ShuttingDown);
-    assert!(
-        matches!(error, ClientError::Session(told) if told == expected),
-        "{error}"
-    );
+    assert_eq!(refusal_of(error), Refusal::ShuttingDown);
 }
 
 #[test]

@@ -20,7 +20,6 @@ use net::inspect::{InspectHead, Topic};
 use net::limits::MIB;
 use net::refusal::Refusal;
 use net::request::RequestHead;
-use net::session::SessionError;
 use net::tls::credentials::{Credentials, CredentialsError, Files};
 use net::tls::fault::Fault;
 use net::tls::name::{Holder, Label};
@@ -31,7 +30,7 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
 
 use crate::authority::{Authorities, Wish};
-use crate::sockets::{Nodes, PATIENCE, clock, serve_on};
+use crate::sockets::{Nodes, PATIENCE, clock, refusal_of, serve_on};
 use crate::world::{CLUSTER, bulk, check_envelope, envelope};
 
 /// The code of a read-only operation. `WRITES` is the code of one that changes state.
@@ -236,10 +235,7 @@ fn a_client_takes_no_wrong_node() {
 #[test]
 fn a_certificate_allows_what_its_role_may() {
     let authorities = Authorities::new();
-    let told = |error| match error {
-        ClientError::Session(SessionError::ToldOff(refusal)) => refusal,
-        other => panic!("{other}"),
-    };
+
     let status = InspectHead {
         id: 1,
         topic: Topic::Status,
@@ -260,14 +256,18 @@ fn a_certificate_allows_what_its_role_may() {
         };
         for (holder, operation, refusal) in cases {
             let answer = ask(&mut connect(holder), operation, bulk(1, 100));
-            assert_eq!(answer.err().map(told), refusal, "{holder} {operation}");
+            assert_eq!(
+                answer.err().map(refusal_of),
+                refusal,
+                "{holder} {operation}"
+            );
         }
         let mut client = connect("client/a");
         client.ask(&status).expect("it leaves");
         let refused = client
             .receive(PATIENCE)
             .expect_err("clients do not look into nodes");
-        assert_eq!(told(refused), Refusal::NotAllowed(1));
+        assert_eq!(refusal_of(refused), Refusal::NotAllowed(1));
     });
     let reasons = reasons(&mut node);
     assert_eq!(reasons.len(), 3);
@@ -281,11 +281,7 @@ fn who_does_not_speak_tls_is_told_and_taken_only_if_that_is_meant() {
     let authorities = Authorities::new();
     let connect = |address| ClientConnection::connect_with(address, options()).map(drop);
     let (refused, _) = serve_on(node(&authorities, false), connect);
-    let needed = SessionError::ToldOff(Refusal::TlsNeeded);
-    assert!(
-        matches!(refused, Err(ClientError::Session(told)) if told == needed),
-        "{refused:?}"
-    );
+    assert_eq!(refused.map_err(refusal_of), Err(Refusal::TlsNeeded));
     let (taken, _) = serve_on(node(&authorities, true), connect);
     taken.expect("both are taken during the change");
     let credentials = authorities.credentials("client/a");

@@ -188,7 +188,10 @@ mod tests {
         .expect("three voters")
     }
 
-    fn durable(class: Class, held: [u64; 4]) -> u64 {
+    /// Returns the durable index of the default class with this change.
+    fn durable(change: fn(&mut Class), held: [u64; 4]) -> u64 {
+        let mut class = Class::default();
+        change(&mut class);
         let mut sorted = [held[0], held[1], held[2]];
         sorted.sort_unstable();
         let held = |node: NodeId| Index(held[node.0 as usize - 1]);
@@ -200,70 +203,13 @@ mod tests {
     #[test]
     fn classes_only_delay() {
         let held = [10, 9, 4, 3];
-        assert_eq!(durable(Class::default(), held), 9);
-        assert_eq!(
-            durable(
-                Class {
-                    count: 3,
-                    ..Class::default()
-                },
-                held
-            ),
-            4
-        );
-        assert_eq!(
-            durable(
-                Class {
-                    sites: 2,
-                    ..Class::default()
-                },
-                held
-            ),
-            4
-        );
-        assert_eq!(
-            durable(
-                Class {
-                    sites: 3,
-                    ..Class::default()
-                },
-                held
-            ),
-            4,
-            "two sites in all"
-        );
-        assert_eq!(
-            durable(
-                Class {
-                    regions: 2,
-                    ..Class::default()
-                },
-                held
-            ),
-            9,
-            "one voting region"
-        );
-        assert_eq!(
-            durable(
-                Class {
-                    witnesses: 1,
-                    ..Class::default()
-                },
-                held
-            ),
-            3
-        );
-        assert_eq!(
-            durable(
-                Class {
-                    witnesses: 2,
-                    ..Class::default()
-                },
-                held
-            ),
-            0,
-            "too few witnesses"
-        );
+        assert_eq!(durable(|_| (), held), 9);
+        assert_eq!(durable(|it| it.count = 3, held), 4);
+        assert_eq!(durable(|it| it.sites = 2, held), 4);
+        assert_eq!(durable(|it| it.sites = 3, held), 4, "two sites in all");
+        assert_eq!(durable(|it| it.regions = 2, held), 9, "one voting region");
+        assert_eq!(durable(|it| it.witnesses = 1, held), 3);
+        assert_eq!(durable(|it| it.witnesses = 2, held), 0, "too few witnesses");
     }
 
     #[test]

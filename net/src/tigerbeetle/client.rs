@@ -389,6 +389,21 @@ mod tests {
     use crate::tigerbeetle::operation::LOOKUP_ACCOUNTS;
     use std::net::TcpListener;
 
+    /// Returns the reply to REGISTER that opens session 5 and allows bodies of 1,024 bytes.
+    fn registered(client: u128, envelope: &Envelope) -> Vec<u8> {
+        let reply = Reply {
+            request_checksum: 1,
+            context: 0,
+            client,
+            commit: 5,
+            timestamp: 1,
+            number: 0,
+            operation: REGISTER,
+        };
+        let body = [&1024_u32.to_le_bytes()[..], &[0; 60]].concat();
+        [&Message::encode_reply(reply, envelope, &body)[..], &body].concat()
+    }
+
     #[test]
     fn a_request_moves_to_the_next_address_unchanged() {
         let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
@@ -405,21 +420,9 @@ mod tests {
                 let (mut stream, _) = listener.accept().expect("the client connects");
                 let frame = receive(&mut stream, &mut Reader::default(), &own, Duration::MAX);
                 let announced = frame.expect("valid").expect("a request").announced;
-                let reply = Reply {
-                    request_checksum: 1,
-                    context: 0,
-                    client: 9,
-                    commit: 5,
-                    timestamp: 1,
-                    number: 0,
-                    operation: REGISTER,
-                };
-                let body = [&1024_u32.to_le_bytes()[..], &[0; 60]].concat();
-                let header = Message::encode_reply(reply, &announced.envelope, &body);
                 if replies.next() == Some(true) {
-                    stream
-                        .write_all(&[&header[..], &body].concat())
-                        .expect("it is open");
+                    let reply = registered(9, &announced.envelope);
+                    stream.write_all(&reply).expect("it is open");
                 }
                 announced
             })
@@ -454,19 +457,7 @@ mod tests {
                         .encode(&envelope, &[])
                         .to_vec()
                 }
-                Message::Request(request) if is_known => {
-                    let reply = Reply {
-                        request_checksum: 1,
-                        context: 0,
-                        client: request.client,
-                        commit: 5,
-                        timestamp: 1,
-                        number: 0,
-                        operation: REGISTER,
-                    };
-                    let body = [&1024_u32.to_le_bytes()[..], &[0; 60]].concat();
-                    [&Message::encode_reply(reply, &envelope, &body)[..], &body].concat()
-                }
+                Message::Request(request) if is_known => registered(request.client, &envelope),
                 _ => {
                     dropped += 1;
                     break;

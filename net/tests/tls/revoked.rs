@@ -94,11 +94,7 @@ fn the_certificate_of_a_removed_node_cannot_be_used_as_a_client() {
     serve_on(nodes, |_| {
         let open = of_removed.receive(PATIENCE).map(drop);
         for refused in [open, connect(&removed).map(drop)] {
-            let unknown = SessionError::ToldOff(Refusal::UnknownNode(7));
-            assert!(
-                matches!(refused, Err(ClientError::Session(told)) if told == unknown),
-                "{refused:?}"
-            );
+            assert_eq!(refused.map_err(refusal_of), Err(Refusal::UnknownNode(7)));
         }
         ask(&mut of_other, WRITES, bulk(1, 10)).expect("others go on");
     });
