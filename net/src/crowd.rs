@@ -1,16 +1,16 @@
-//! Shares the limited client connections fairly among origins.
+//! Shares the limited client connections fairly among client identities.
 //!
-//! An origin is the holder of a certificate, or the IP address of a connection without TLS. At the
-//! connection limit, the origin with the most connections loses one to a new client. That happens
-//! only if it has at least two more than the new client's origin, so reconnecting clients cannot
-//! keep evicting each other.
+//! A client identity is the holder of a certificate, or the IP address of a connection without TLS. At
+//! the connection limit, the identity with the most connections loses one to a new client. That happens
+//! only if it has at least two more than the new client's identity, so reconnecting clients cannot keep
+//! evicting each other.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use crate::tls::name::Holder;
 
-/// The origin of a client.
+/// The identity by which a client's connections are counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Origin {
     /// The identity in the client's certificate.
@@ -19,7 +19,7 @@ pub(crate) enum Origin {
     Address(Option<IpAddr>),
 }
 
-/// The number of connections from each origin.
+/// The number of connections of each client identity.
 #[derive(Debug, Default)]
 pub(crate) struct Crowd {
     counts: BTreeMap<Origin, usize>,
@@ -44,8 +44,8 @@ impl Crowd {
         self.counts.get(&origin).copied().unwrap_or_default()
     }
 
-    /// Returns the origin that must give up a connection for a new client from `newcomer`, or
-    /// `None` if the new client must be refused.
+    /// Returns the identity that must give up a connection for a new client from `newcomer`, or `None`
+    /// if the new client must be refused.
     pub(crate) fn gives_way(&self, newcomer: Origin) -> Option<Origin> {
         let own = self.count(newcomer);
         let (origin, most) = self.counts.iter().max_by_key(|(_, count)| **count)?;

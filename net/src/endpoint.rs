@@ -1,20 +1,20 @@
 //! All connections of one core, to peers and to clients, without their sockets.
 //!
 //! The endpoint makes all decisions, and the transport (sockets, an executor's tasks, or simulated
-//! wires) only moves bytes. The transport reads into `space` and calls `filled`, writes `slices`
-//! and calls `wrote`, reports broken sockets with `lost`, and carries out each `Order`.
+//! wires) only moves bytes. The transport reads into `space` and calls `filled`, writes `slices` and
+//! calls `wrote`, reports broken sockets with `lost`, and executes each socket command (`Order`).
 //!
 //! - Each peer has one open connection. A newer connection replaces an older one, whose `Closed`
 //!   event comes first. A different process with the same node id replaces it only after the older
 //!   connection has fallen silent.
-//! - At most `clients_max` clients are connected. At that limit, the origin with the most clients
+//! - At most `clients_max` clients are connected. At that limit, the identity with the most clients
 //!   loses one to a new client.
 //! - Incoming connections that are in their handshake or closing have a separate limit. Half of it
 //!   is reserved for the addresses of peers, so a flood of clients cannot lock a peer out. One
 //!   address may use at most three quarters of the other half.
 //! - While receive buffers are scarce, connections that stall in the middle of a frame are closed.
 //! - `Opened` is a connection's first event and `Closed` is its last. Each occurs once.
-//! - A connection's slot is reused only after the order to close its socket was handed out.
+//! - A connection's slot is reused only after the command to close its socket was handed out.
 //!
 //! Each core has one endpoint. It is on the hot path, and allocates nothing per frame in steady
 //! state.
@@ -87,7 +87,7 @@ pub struct Endpoint {
     crowd: Crowd,
     /// The number of incoming connections that are in their handshake or closing.
     strangers: usize,
-    /// The connections that `strangers` counts, by remote address.
+    /// The incoming connections in their handshake or closing, counted by remote address.
     greeters: Crowd,
     events: Vec<Event>,
     departed: Departed,
@@ -620,7 +620,7 @@ impl Endpoint {
         while let Some(order) = self.orders.pop_front() {
             let (Order::Dial(id, _) | Order::Write(id) | Order::Shutdown(id) | Order::Close(id)) =
                 order;
-            // Skip an order whose connection has been removed since.
+            // Skip a command whose connection has been removed since.
             let Some(entry) = self.slots.get_mut(id) else {
                 continue;
             };
@@ -830,7 +830,7 @@ impl Endpoint {
         self.events.push(Event::Opened(id, remote));
     }
 
-    /// Closes the newest connection of the origin with the most clients, to admit a client from
+    /// Closes the newest connection of the identity with the most clients, to admit a client from
     /// `newcomer`.
     fn crowd_out(&mut self, newcomer: Origin) {
         let Some(crowded) = self.crowd.gives_way(newcomer) else {

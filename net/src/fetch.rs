@@ -53,7 +53,7 @@ pub struct PartHead {
     pub id: u64,
     /// The group to which the file belongs.
     pub group: u64,
-    /// The file's actual number, even if the request asked for the newest file.
+    /// The file's actual number, even if the request was for the newest file.
     pub number: u64,
     /// The size of the entire file in bytes.
     pub total: u64,

@@ -21,7 +21,7 @@ pub fn modelled_ns(one: (f64, f64), other: (f64, f64)) -> Option<u64> {
     (kilometres >= 1.0).then_some(micros * 1_000)
 }
 
-/// Returns the distance in kilometres between two places, each given by latitude and longitude.
+/// Returns the distance in kilometres between two locations, each given by latitude and longitude.
 #[must_use]
 pub fn great_circle_km(one: (f64, f64), other: (f64, f64)) -> f64 {
     let [lat, lon, other_lat, other_lon] = [one.0, one.1, other.0, other.1].map(f64::to_radians);

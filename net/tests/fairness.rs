@@ -45,7 +45,7 @@ fn client(endpoint: &mut Endpoint, last: u8) -> ConnectionId {
     id
 }
 
-/// Returns the connections with a pending write order, which include those that are being sent a
+/// Returns the connections with a pending write command, which include those that are being sent a
 /// GOODBYE.
 fn closed(endpoint: &mut Endpoint) -> Vec<ConnectionId> {
     let orders = std::iter::from_fn(|| endpoint.next_order());

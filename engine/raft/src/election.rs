@@ -139,8 +139,9 @@ impl Raft {
         }
     }
 
-    /// Returns when the leader was last heard from, and the grace for its silence. Heartbeats and grace
-    /// of the leader's node count only if the connection has not broken since its last message in this group.
+    /// Returns when the leader was last heard from, and how much longer than the timeout it may stay
+    /// silent. The heartbeats and the grace period of the leader's node count only if the connection
+    /// has not broken since its last message in this group.
     fn leader_heard(&self, liveness: &Liveness) -> (Time, u64) {
         let spoke = self.follower_state.heard;
         let leader = self.leader.filter(|_| !self.follower_state.unconfirmed);

@@ -8,7 +8,7 @@
 //! time.
 //!
 //! - A closed timestamp stays true permanently.
-//! - Its time is the moment at which a confirmed read-index round was sent, or any moment during a
+//! - Its time is the instant at which a confirmed read-index round was sent, or any instant during a
 //!   valid lease.
 //! - A node converts the leader's time to its own clock and rounds towards the past. It uses the
 //!   clock readings in the heartbeats and the bound on clock drift.
@@ -211,7 +211,7 @@ mod tests {
         }
     }
 
-    /// Compares `reflects` with a plain list of all closed timestamps. It must never claim a later
+    /// Compares `reflects` with a plain list of all closed timestamps. It must never report a later
     /// time than the list, never decrease, and keep advancing.
     #[test]
     fn no_more_is_claimed_than_was_told() {

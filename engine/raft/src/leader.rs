@@ -207,7 +207,8 @@ impl Raft {
             progress.damaged = false;
         }
         if reply.damaged && !progress.damaged {
-            // The entry that was proposed for another member came too early for this one.
+            // A no-op entry that was proposed for another member's recovery precedes this member's
+            // loss, so it cannot complete this recovery.
             leader_state.proof_at = self.now;
         }
         if reply.damaged || progress.damaged {
@@ -416,8 +417,8 @@ impl LeaderState {
     }
 
     /// Probes again, or repeats the snapshot offer, where a live member has not answered for an
-    /// election timeout. A damaged member is asked again too: it may have been told of its repair
-    /// before it knew of its loss, and an idle group would never tell it a second time.
+    /// election timeout. A damaged member is probed again too. It may have been notified of its repair
+    /// before it knew of its loss, and an idle group would never repeat that notification.
     fn retry(&mut self, now: Time, timeout: u64, commit: Index) {
         if !self.retry_at.is_due(now) {
             return;

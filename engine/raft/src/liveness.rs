@@ -13,9 +13,9 @@ use crate::ids::{NodeId, Time};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Grace {
-    /// The grace that it gets as a follower, before its leader steps down for want of a quorum.
+    /// The extra time for a silent follower, before its leader steps down for lack of a quorum.
     pub as_follower: u64,
-    /// The grace that it gets as a leader, before its followers vote for another. The first fifth of a
+    /// The extra time for a silent leader, before its followers vote for another. The first fifth of a
     /// timeout delays no campaign, because a successor of rank 1 waits longer than that anyway.
     pub as_leader: u64,
 }
@@ -119,15 +119,16 @@ impl Liveness {
         Some(Time(at))
     }
 
-    /// Lets a node that has been heard from stay silent beyond the election timeout, because its link often
-    /// stalls. A leader whose connection has closed gets no grace. With leases there must be none.
+    /// Lets a node that has been heard from stay silent beyond the election timeout, because its link
+    /// often stalls. A leader whose connection has closed gets no grace period. With leases there must
+    /// be none.
     pub fn set_grace(&mut self, node: NodeId, grace: Grace) {
         if let Ok(at) = self.find(node) {
             self.nodes[at].grace = grace;
         }
     }
 
-    /// Returns the grace that was last set for a node.
+    /// Returns the grace period that was last set for a node.
     #[must_use]
     pub fn grace(&self, node: NodeId) -> Grace {
         self.find(node)

@@ -73,7 +73,7 @@ impl Message {
 /// A message's content.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Body {
-    /// Asks whether the receiver would vote for the sender in the next term (Raft dissertation,
+    /// Queries whether the receiver would vote for the sender in the next term (Raft dissertation,
     /// section 9.6).
     PreVote {
         /// The last entry of the sender's log.

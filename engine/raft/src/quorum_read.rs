@@ -1,7 +1,7 @@
 //! Quorum reads, which obtain a read index from a quorum of voters instead of the leader.
 //!
-//! The reader asks voters where their logs end, and waits until it has applied the highest of those
-//! indexes (Paxos Quorum Reads, HotStorage 2019).
+//! The reader queries voters for the ends of their logs, and waits until it has applied the highest of
+//! those indexes (Paxos Quorum Reads, HotStorage 2019).
 //!
 //! - Every acknowledged write is in the log of at least one voter that answered.
 //! - The newest configuration among the answers defines the read quorum, for each half. The

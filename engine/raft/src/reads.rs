@@ -7,7 +7,7 @@
 //!   commit index until an entry of its own term is committed, so reads wait for that.
 //! - Once a commit quorum has answered a round, all reads that began before the round was sent are
 //!   confirmed. The election quorum of any later leader would share a voter with that quorum.
-//! - A lease runs from the moment its round was sent, and ends before any voter may vote for
+//! - A lease runs from the time at which its round was sent, and ends before any voter may vote for
 //!   another leader. A leadership transfer revokes leases for the rest of the term.
 
 use core::hash::{Hash, Hasher};

@@ -39,7 +39,7 @@ pub(crate) struct Recovery {
     /// The last entry of the log before the loss, if that is known. In an undamaged replica it is
     /// the floor that a log must reach to get this replica's vote.
     lost_end: Option<EntryId>,
-    /// The last entry that is known to belong to the same history as `lost_end`.
+    /// The last entry that is known to belong to the same timeline as `lost_end`.
     on_the_way: Option<EntryId>,
     /// True while it is unknown whether this replica has lost votes or acknowledged entries.
     is_unconfirmed: bool,
@@ -124,7 +124,8 @@ impl Raft {
             ..Recovery::default()
         };
         self.persist_hard_state_again();
-        // The survivor has lost every poll so far, which must not delay the one that it can win.
+        // This replica has lost every election so far. Reset the backoff, so that it does not delay the
+        // election that the replica can win.
         self.election.closed(false);
         self.follow(term.max(self.term), None);
     }
@@ -152,8 +153,8 @@ impl Raft {
         self.recovery.lost_end = Some(last);
     }
 
-    /// Records that no leader has written to the log since the loss, so the remaining entries
-    /// belong to the same history as the lost ones.
+    /// Records that no leader has written to the log since the loss, so the remaining entries belong to
+    /// the same timeline as the lost ones.
     pub fn set_log_untouched(&mut self) {
         self.recovery.on_the_way = Some(self.log.last_id());
     }
@@ -211,9 +212,9 @@ impl Raft {
         if !self.knows_lost_end() || self.role != Role::Follower || !follows || id > lost_end {
             return false;
         }
-        // A later leader may have sent entries of a different history, which the lost entries do
-        // not continue. If those entries are committed, refilling is harmless, because this log can
-        // win no election.
+        // A later leader may have sent entries of a different timeline, which the lost entries do not
+        // continue. If those entries are committed, refilling is harmless, because this log can win no
+        // election.
         let is_same_history = self.recovery.on_the_way == Some(last)
             || [last.term, self.term].contains(&lost_end.term)
             || last.index <= self.commit;

@@ -46,7 +46,7 @@ pub struct Calendar {
     pub seconds: u32,
     /// The number of seconds by which local time is ahead of UTC, unless there is a zone.
     pub offset_seconds: i32,
-    /// The time zone. The encoding of a policy has it apart from the archive.
+    /// The time zone. The encoding of a policy stores it outside the rkyv archive.
     #[rkyv(with = Skip)]
     pub zone: Option<Zone>,
 }
@@ -57,14 +57,14 @@ pub struct Calendar {
 pub struct Period {
     /// A number that is never 0, and is higher for a later period.
     pub number: u32,
-    /// The first moment of the period, in nanoseconds since the Unix epoch.
+    /// The start of the period, in nanoseconds since the Unix epoch.
     pub start: u64,
-    /// The first moment of the next period.
+    /// The start of the next period.
     pub end: u64,
 }
 
 impl Period {
-    /// Returns whether a moment lies in the period.
+    /// Returns whether a time lies in the period.
     #[inline]
     #[must_use]
     pub const fn contains(&self, time: u64) -> bool {
@@ -126,14 +126,14 @@ impl Calendar {
         }
     }
 
-    /// Returns the first moment whose transfers are in a sum at this time.
+    /// Returns the earliest timestamp of the transfers that count in a sum at this time.
     #[must_use]
     pub fn summed_since(&self, time: u64) -> u64 {
         let (Period { start, end, .. }, earlier) = (self.period(time), self.periods_summed() - 1);
         start.saturating_sub((end - start) * u64::from(earlier))
     }
 
-    /// Returns the number of seconds by which local time is ahead of UTC at this moment.
+    /// Returns the number of seconds by which local time is ahead of UTC at this time.
     #[must_use]
     pub fn offset_at(&self, time: u64) -> i32 {
         let moment = Timestamp::from_second((time / SECOND) as i64).expect("64 bits end in 2554");
@@ -144,7 +144,7 @@ impl Calendar {
         self.zone.as_ref().and_then(Zone::time_zone)
     }
 
-    /// Returns the period that has this moment, given in nanoseconds since the Unix epoch.
+    /// Returns the period that contains this time, given in nanoseconds since the Unix epoch.
     ///
     /// # Panics
     /// Panics if the calendar is not [sound](Self::is_sound).
@@ -179,7 +179,7 @@ impl Calendar {
                 });
             (seconds.max(0) as u64).saturating_mul(SECOND)
         };
-        // Around a change of the clocks, the offset of this moment is not that of the period's start.
+        // Around a change of the clocks, the offset at this time is not that of the period's start.
         if start_of(first) > time {
             first -= length;
         } else if zone.is_some() && start_of(first + length) <= time {
@@ -193,7 +193,7 @@ impl Calendar {
         }
     }
 
-    /// Returns the step of a rolling sum that has this moment.
+    /// Returns the step of a rolling sum that contains this time.
     fn step(&self, time: u64) -> Period {
         let length = (u64::from(self.seconds) * SECOND).div_ceil(ROLLING_STEPS.into());
         Period {

@@ -27,8 +27,8 @@ pub struct Facts {
     pub debit: Party,
     /// The credit account. For an outgoing transfer only its id is known.
     pub credit: Party,
-    /// The id of the account that an outgoing transfer debits abroad, or `None` for a transfer of
-    /// this region.
+    /// The id of the account that an outgoing transfer debits in a remote region, or `None` for a
+    /// transfer of this region.
     pub foreign_debit: Option<u128>,
 }
 

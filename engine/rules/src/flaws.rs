@@ -26,7 +26,7 @@ pub enum Flaw {
     /// The rule with this index is invalid.
     #[error("{1}")]
     Rule(usize, RuleFlaw),
-    /// The policy has values that no file can have.
+    /// The policy has values that no file of rules compiles to.
     #[error("the compiled rules are malformed")]
     Malformed,
 }
@@ -52,7 +52,7 @@ pub enum RuleFlaw {
     /// A field must be both filled and empty.
     #[error("it wants {0} both filled and empty; remove one of the two")]
     FilledAndEmpty(&'static str),
-    /// An outgoing rule has a key that needs an account or a pending transfer abroad.
+    /// An outgoing rule has a key that needs an account or a pending transfer in a remote region.
     #[error(
         "`{0}` cannot apply to outgoing transfers, whose accounts are in another region; remove it"
     )]
@@ -67,15 +67,15 @@ pub enum RuleFlaw {
         "`{0}` cannot depend on `clients`, because a stored transfer does not name its client; use a code instead"
     )]
     NotByClient(&'static str),
-    /// The rule is one too many for the file.
+    /// The rule exceeds the file's limit on the number of rules.
     #[error("a file has at most {RULES_MAX} rules; join rules that have the same demands")]
     TooMany,
-    /// The rule is one too many for this ledger.
+    /// The rule exceeds this ledger's limit on the number of rules.
     #[error(
         "ledger {0} would have more than {LEDGER_RULES_MAX} rules; name `ledgers` in the rules that need not apply to it"
     )]
     TooManyIn(u32),
-    /// The rule's total is one too many for this ledger.
+    /// The rule's total exceeds this ledger's limit on the number of totals.
     #[error(
         "ledger {0} would have more than {LEDGER_TOTALS_MAX} totals; name `ledgers` in the rules that need not apply to it"
     )]
@@ -126,7 +126,7 @@ impl Policy {
         self.check_ledgers(false).and(self.check_ledgers(true))
     }
 
-    /// Checks the number of rules and totals in each ledger, for transfers at home or outgoing ones.
+    /// Checks the number of rules and totals in each ledger, for local or for outgoing transfers.
     fn check_ledgers(&self, is_outgoing: bool) -> Result<(), Flaw> {
         let rules = self.rules.iter().enumerate();
         let rules = Vec::from_iter(rules.filter(|(_, rule)| rule.is_outgoing == is_outgoing));
@@ -156,7 +156,7 @@ impl Policy {
         Ok(())
     }
 
-    /// Checks what the reader of files ensures for each value.
+    /// Repeats the checks of single values that the parser of rule files makes.
     fn is_well_formed(&self) -> bool {
         let clients = self.clients.as_deref().unwrap_or_default();
         let has_ledgers = |one: &crate::rights::Rights| {

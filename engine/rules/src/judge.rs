@@ -1,7 +1,8 @@
 //! Decides whether a policy allows a transfer.
 //!
 //! - All matching rules apply, and the first in the file that refuses is reported.
-//! - The judge keeps no sums. Its caller says what a customer has used, and counts what has passed.
+//! - The judge keeps no sums. Its caller supplies a customer's sum so far, and adds the allowed
+//!   transfers to it.
 
 #![expect(
     missing_docs,
@@ -215,7 +216,7 @@ impl Judge {
     /// of the total of the rule with this index.
     ///
     /// # Errors
-    /// Returns the objection of the first rule that refuses the transfer.
+    /// Returns the refusal of the first rule that refuses the transfer.
     #[inline(always)]
     pub fn transfer(
         &self,
@@ -277,7 +278,7 @@ impl Judge {
     /// now. Returns the number of sites that must have the post before it is answered.
     ///
     /// # Errors
-    /// Returns the objection of the first rule that refuses the transfer, or that names other clients
+    /// Returns the refusal of the first rule that refuses the transfer, or that names other clients
     /// under `released_by`.
     pub fn post(&self, memo: &mut Memo, caller: &Caller, facts: &Facts) -> Result<u8, Objection> {
         let mut sites = 0;
@@ -299,7 +300,7 @@ impl Judge {
     /// describes the pending transfer with the new data.
     ///
     /// # Errors
-    /// Returns the objection of the first rule that forbids a new value, or whose total has counted a
+    /// Returns the refusal of the first rule that forbids a new value, or whose total has counted a
     /// lower one that is being posted.
     pub fn replacement(
         &self,
@@ -337,7 +338,7 @@ impl Judge {
     /// Judges a transfer of this region whose chain pays another region.
     ///
     /// # Errors
-    /// Objects if a rule holds the transfer, because the payee abroad cannot wait for its release.
+    /// Fails if a rule holds the transfer, because the remote payee cannot wait for its release.
     pub fn beside_outgoing(&self, facts: &Facts) -> Result<(), Objection> {
         let cause = Cause::HeldAbroad;
         (self.holding_rule(facts)).map_or(Ok(()), |rule| Err(Objection { rule, cause }))
@@ -346,7 +347,7 @@ impl Judge {
     /// Erases from a refusal the user data that `empty` forbids in its transfer.
     pub fn erase_forbidden(&self, refusal: &mut Refusal) {
         for (at, rule) in self.policy.rules.iter().enumerate() {
-            // Without a right, the accounts were not looked at, so any rule may match.
+            // If a right was missing, the accounts were not looked up, so any rule may match.
             let may_match = || refusal.rule.is_none() || self.matches(at, None, &refusal.facts);
             if !rule.empty.is_empty() && may_match() {
                 (rule.empty.iter()).for_each(|field| field.erase(&mut refusal.facts));

@@ -1,11 +1,12 @@
 //! A region's rules, its clients' rights and its residency, in the form in which nodes store them.
 //!
-//! People write a file, which the crate `rulebook` compiles to a [`policy::Policy`]. Two approvers
-//! sign both as a [`version::Version`]. The ledger verifies the signatures, asks a [`judge::Judge`]
-//! about each transfer, and records what happened in the audit [`trail`].
+//! People write a file, which the crate `rulebook` compiles to a [`policy::Policy`]. Two approvers sign
+//! both as a [`version::Version`]. The ledger verifies the signatures, checks each transfer with a
+//! [`judge::Judge`], and records what happened in the audit [`trail`].
 //!
 //! - Nothing here reads a clock or a file, so every replica arrives at the same answer.
-//! - Nodes never parse the file. A new version of the TOML parser therefore cannot split replicas.
+//! - Nodes never parse the file. A new version of the TOML parser therefore cannot make replicas
+//!   diverge.
 
 pub mod calendar;
 pub mod facts;

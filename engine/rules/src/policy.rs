@@ -31,7 +31,7 @@ pub struct Policy {
     pub cluster: u64,
     /// The number of the version. Each version has the number after that of the one before.
     pub version: u64,
-    /// The moment from which the version is valid, in nanoseconds since the Unix epoch.
+    /// The time from which the version is valid, in nanoseconds since the Unix epoch.
     pub from: u64,
     /// The people of whom two must sign the next version, and this one if it is the first.
     pub approvers: Vec<Approver>,
@@ -156,8 +156,8 @@ impl Sum {
         self.per.key(self.per.party(facts))
     }
 
-    /// Returns whether this can go on with the sums of `earlier`. A calendar with a time zone may follow
-    /// one with another zone or offset, because the periods keep their dates.
+    /// Returns whether this sum can continue from the stored values of `earlier`. A calendar with a
+    /// time zone may follow one with another zone or offset, because the periods keep their dates.
     fn continues(&self, earlier: &Self) -> bool {
         let mut moved = *earlier;
         if self.calendar.zone.is_some() {

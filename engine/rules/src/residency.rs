@@ -5,7 +5,8 @@ use std::net::IpAddr;
 
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// The places at which a region's data may be. A list that is `None` permits every place.
+/// The sites and object stores that may hold a region's data. A list that is `None` permits all of
+/// them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Residency {

@@ -3,7 +3,7 @@
 //!
 //! A record is a [`Head`], one byte with the number of the format, and an rkyv archive of its
 //! [`Entry`]. Its hash is the BLAKE3 hash of all these bytes. Whoever keeps the hash of one record
-//! can therefore tell whether any earlier record has been altered or removed.
+//! can therefore detect whether any earlier record has been altered or removed.
 
 #![expect(
     missing_docs,
@@ -60,7 +60,8 @@ pub struct Head {
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Entry {
-    /// The caller that caused the event. It is empty for a switch and for a restore.
+    /// The caller that caused the event. It is empty when a version comes into force, and for a
+    /// restore.
     pub caller: String,
     /// The event that is recorded.
     pub event: Event,
@@ -79,7 +80,7 @@ pub enum Event {
     },
     /// The version has come into force in the group.
     Switch {
-        /// The moment from which the file says that it is valid.
+        /// The time from which the file says that it is valid.
         from: u64,
     },
     /// An account or an owner has been changed, or a held transfer has been released.

@@ -1,7 +1,7 @@
 //! A time zone as a policy carries it.
 //!
 //! The file's reader looks the zone up, and the approvers sign its rule for summer time. Replicas
-//! compute with that rule alone, so their own zone files cannot split them.
+//! compute with that rule alone, so differences between their own zone files cannot make them diverge.
 
 use jiff::tz::TimeZone;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};

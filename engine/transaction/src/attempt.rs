@@ -4,16 +4,16 @@
 //! from a group's record, and never from its own intention.
 //!
 //! ```text
-//! Reserve --> ReserveAbroad --> Gate --> Decide --> Follow --> Done
-//! Reserve --> Delegate --> ReserveAbroad ---------> Follow --> Done     (the shortcut)
-//! Screen --> Reserve --> CheckIds -----> Decide --> Follow --> Done     (accounts)
+//! Reserve --> ReserveRemote --> HomeGroup --> Decide --> Follow --> Done
+//! Reserve --> Delegate --> ReserveRemote --------------> Follow --> Done     (the shortcut)
+//! Screen --> Reserve --> CheckIds ----------> Decide --> Follow --> Done     (accounts)
 //! ```
 //!
-//! The *gate* is the chain's first group in the client's region. A chain with intents (level 5)
-//! goes through the step `Gate` if another cluster decides, or if the chain is aborted before the
-//! gate has reserved. Such a chain starts another attempt if, and only if, the gate's record says
-//! [`RESTARTED`], or that a resolver has voided it. All coordinators of a request therefore agree on
-//! whether it has ended.
+//! The *home group* is the chain's first group in the client's region. The ledger's interface calls it
+//! the *gate*. A chain with intents (level 5) goes through the step `Gate` if another cluster decides,
+//! or if the chain is aborted before the home group has reserved. Such a chain starts another attempt
+//! if, and only if, the home group's record says [`RESTARTED`], or that a resolver has voided it. All
+//! coordinators of a request therefore agree on whether it has ended.
 
 mod account_ids;
 mod intents;
@@ -43,13 +43,14 @@ const BUSY_ABROAD_MAX: u32 = 20;
 /// while another transaction holds its ids. It must release them long before a resolver considers
 /// it abandoned.
 const HELD_ROUNDS_MAX: u32 = 8;
-/// The same for an attempt that has a place in a line of another region. It keeps that place, so it loses
-/// little by giving way, and an older payment in the other direction may be waiting for it.
+/// The same limit for an attempt that is in the wait queue of an account in another region. It keeps
+/// its position there when it restarts, so it loses little, and an older payment in the other direction
+/// may be waiting for it.
 const IN_LINE_ROUNDS_MAX: u32 = 1;
 /// The status of a chain that is aborted although none of its events violated a rule.
 pub(crate) const GIVEN_UP: u32 = CreateTransferStatus::PendingTransferExpired.number();
 /// The status of a chain that posts or voids an expired pending transfer. Clients see it as
-/// `pending_transfer_expired`, but the records must tell it from [`GIVEN_UP`].
+/// `pending_transfer_expired`, but the records must distinguish it from [`GIVEN_UP`].
 pub(crate) const EXPIRED_PENDING: u32 = 1105;
 
 /// Returns whether a status says something about a customer, so that only the regions of the client and
@@ -61,18 +62,20 @@ pub(crate) fn is_confidential(status: u32) -> bool {
 /// The phase of the two-phase commit that an attempt is in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Step {
-    /// The other groups are asked whether they have the ids of the chain's accounts, so that a chain which
-    /// must fail leaves no record.
+    /// The other groups are queried for the ids of the chain's accounts, so that a chain which must
+    /// fail leaves no record.
     Screen,
     /// The groups of the client's region reserve their events.
     Reserve,
-    /// The other groups are asked for the ids again, now that a rival would see the chain's intents.
+    /// The other groups are queried for the ids again, because a competing chain would by then see the
+    /// chain's intents.
     CheckIds,
-    /// On the shortcut, the gate delegates the transaction before the remote regions are asked.
+    /// On the shortcut, the home group delegates the transaction before any request goes to a remote
+    /// region.
     Delegate,
     /// The groups of remote regions reserve their events. On the shortcut, the decider decides too.
     ReserveAbroad,
-    /// The gate delegates the transaction to its decider, or withdraws it.
+    /// The home group delegates the transaction to its decider, or withdraws it.
     Gate,
     /// The deciding group posts or voids its part, which is the commit point.
     Decide,
@@ -88,8 +91,8 @@ pub(crate) enum Wait {
     No,
     /// A table is full, so the coordinator retries after a short pause, a limited number of times.
     Briefly,
-    /// The chain has this position in an account's line, and that line is advancing. The pause is
-    /// proportional to the position.
+    /// The chain has this position in an account's wait queue, and that queue is advancing. The pause
+    /// is proportional to the position.
     InLine(u32),
     /// The chain waits for another coordinator or a resolver, so the pause grows exponentially.
     Patiently,
@@ -104,7 +107,7 @@ pub(crate) struct CommitAttempt {
     events: Vec<Transfer>,
     across: Option<Across>,
     parts: Vec<Part>,
-    /// The index in `parts` of the gate, which is the first group in the client's region.
+    /// The index in `parts` of the home group, which is the first group in the client's region.
     gate: usize,
     /// The index in `parts` of the deciding group.
     decider: usize,
@@ -320,8 +323,8 @@ impl CommitAttempt {
             Step::ReserveAbroad => self.after_vote().or_else(|| self.after_abroad()),
             Step::Gate => self.after_gate(),
             Step::Decide => self.outcome_at(self.decider).or_else(|| {
-                // If this coordinator cannot reach the decider, a resolver that can may already
-                // have applied the outcome at the gate.
+                // If this coordinator cannot reach the decider, a resolver that can may already have
+                // applied the outcome at the home group.
                 self.order?;
                 self.outcome_at(self.gate)
             }),
@@ -332,7 +335,7 @@ impl CommitAttempt {
 
     fn enter(&mut self, step: Step) {
         if matches!(step, Step::Delegate | Step::Gate) {
-            // Discard the gate's earlier answer, because only a new one proves that it has
+            // Discard the home group's earlier answer, because only a new one proves that it has
             // processed the delegation or withdrawal.
             self.parts[self.gate].answer = None;
         }
@@ -346,8 +349,8 @@ impl CommitAttempt {
         }
     }
 
-    /// Returns the step that follows the local groups' answers to the reserve requests, or `None`
-    /// to ask them again.
+    /// Returns the step that follows the local groups' answers to the reserve requests, or `None` to
+    /// repeat the requests.
     fn after_home(&mut self) -> Option<Step> {
         if self.at_home().any(|part| part.answer.is_none()) {
             let held = self.gives_way()?;
@@ -399,8 +402,8 @@ impl CommitAttempt {
         (highest > group || self.held_rounds > HELD_ROUNDS_MAX).then_some(place)
     }
 
-    /// Returns the step that follows the remote groups' answers to the reserve requests, or `None`
-    /// to ask them again.
+    /// Returns the step that follows the remote groups' answers to the reserve requests, or `None` to
+    /// repeat the requests.
     fn after_abroad(&mut self) -> Option<Step> {
         let mut asked = self.parts.iter().filter(|part| !part.is_left);
         if asked.any(|part| part.answer.is_none()) {
@@ -412,8 +415,8 @@ impl CommitAttempt {
         Some(self.after_reserving())
     }
 
-    /// Returns the step after the gate was asked to delegate or to withdraw; `None` to ask it
-    /// again.
+    /// Returns the step after the request to the home group to delegate or to withdraw, or `None` to
+    /// repeat the request.
     fn after_gate(&mut self) -> Option<Step> {
         if !self.parts[self.gate].is_reserved() {
             return self.outcome_at(self.gate);
@@ -449,7 +452,7 @@ impl CommitAttempt {
             _ if self.order.is_none() => {
                 reservations::step_after_reserving(decider, !ended.is_empty(), self.is_redirected)
             }
-            // The gate's record belongs to a different chain with the same number, so it says
+            // The home group's record belongs to a different chain with the same number, so it says
             // nothing about the other parts.
             Some(State::Refused) if gate.status() == RESTARTED => Step::Done,
             _ if gate.has_outcome() => Step::Follow,
@@ -484,7 +487,7 @@ impl CommitAttempt {
         let mut differs = (address::cluster(recorded) != 0) != self.across.is_some();
         for part in &mut self.parts {
             if part.is_reserved() && part.decider() != Some(recorded) {
-                // Without intents there is no gate that could withdraw the transaction, so this
+                // Without intents there is no home group that could withdraw the transaction, so this
                 // part is left to the decider that it recorded.
                 part.is_left = !has_intents;
                 differs = true;
@@ -507,7 +510,8 @@ impl CommitAttempt {
 
     /// Returns the reason for aborting the attempt after the groups have answered, if there is one.
     fn failure(&self) -> Option<Reason> {
-        // An attempt that gives way has not heard all groups, so its first objection is unknown.
+        // An attempt that gives way lacks the answers of some groups, so its first failed event is
+        // unknown.
         let restart = self.broken.filter(|(_, status)| *status == RESTARTED);
         let objection = self.objection().map(|found| {
             if self.is_trial() {
@@ -519,7 +523,7 @@ impl CommitAttempt {
         self.reason().or(restart).or(objection).or(self.broken)
     }
 
-    /// Returns the earliest event to which an intent objects, with its status.
+    /// Returns the earliest event that has failed in an intent, with its status.
     fn objection(&self) -> Option<Reason> {
         let intents = self.parts.iter().filter(|_| self.order.is_some());
         intents
@@ -550,14 +554,15 @@ impl CommitAttempt {
         });
         let (is_concealed, (event, status)) = reasons.min()?;
         if is_concealed && self.is_voided_by_vote() && !self.parts[self.gate].has_outcome() {
-            // Only the payee knows the cause. If it has not told it, the next attempt asks again.
+            // Only the payee knows the cause. If it has not reported the cause, the next attempt
+            // queries it again.
             return self.objection().or(Some((0, RESTARTED)));
         }
         Some((event.min(self.events.len() - 1), status))
     }
 
-    /// Returns the failure that the client is told. A repeated payment answers `exists` at its first event,
-    /// as in one group, although only the local groups are asked.
+    /// Returns the failure that is reported to the client. A repeated payment answers `exists` at its
+    /// first event, as in one group, although only the local groups get requests.
     fn reported(&self, event: usize, status: u32) -> Reason {
         let is_first_at_home = event == self.parts[self.gate].first_place();
         match is_first_at_home
@@ -569,8 +574,8 @@ impl CommitAttempt {
         }
     }
 
-    /// Returns a result for each event, in order. Events in remote regions get timestamps based on
-    /// the gate's, because remote clocks are not used.
+    /// Returns a result for each event, in order. Events in remote regions get timestamps based on the
+    /// home group's, because remote clocks are not used.
     pub(crate) fn results(&self) -> Vec<CreateResult> {
         let mut results = vec![CreateResult::new(0, 0); self.events.len()];
         let moment = |part: &Part| part.answer.map_or(0, |answer| answer.timestamp.get());

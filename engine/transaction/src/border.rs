@@ -14,7 +14,7 @@
 //!   payment whose payer died before the decision cluster heard of it.
 //! - Nobody may reserve, post or void a transaction of a cluster that has a successor. A surviving
 //!   node of that cluster has the region's certificate, but only numbers of the old cluster.
-//! - The answer to a question about the state does not say why a transaction has failed.
+//! - The answer to a query of the state does not say why a transaction has failed.
 //! - A refused request never reaches a group. It gets an answer in the same format as a ledger's.
 
 use ledger::instruction::operation;
@@ -203,8 +203,8 @@ impl Border<'_> {
     }
 }
 
-/// Returns the facts that a region may state about its chain: the fingerprint, the number of
-/// groups, a gate of its own, the order of the request, and the time since which it has waited.
+/// Returns the facts that a region may state about its chain: the fingerprint, the number of groups, a
+/// home group of its own, the order of the request, and the time since which it has waited.
 fn allowed_context(from: &Region, stated: &Context) -> Context {
     let (mut context, gate) = (Context::default(), stated.gate.get());
     context.fingerprint = stated.fingerprint;
@@ -216,8 +216,8 @@ fn allowed_context(from: &Region, stated: &Context) -> Context {
     context
 }
 
-/// Returns the operation for the group. Requests that only ask for states become a read, so that
-/// they cost no log entry.
+/// Returns the operation for the group. Requests that only query states become a read, so that they
+/// cost no log entry.
 #[must_use]
 pub fn operation_for(operation: u8, passed: &[u8]) -> u8 {
     let only_tells = |all: &[Resolve]| all.iter().all(|one| one.posts.get() == TELL);
@@ -252,7 +252,7 @@ pub fn reply(verdicts: &[Verdict], answers: &mut &[u8], decides: bool) -> Vec<u8
             }
             (Verdict::Passes(_), Err(_)) => break,
         };
-        // Any region may ask for a state, and the group that has the failed event knows the cause anyway.
+        // Any region may query a state, and the group that has the failed event knows the cause anyway.
         let is_question =
             |passed: &[u8]| Resolve::ref_from_bytes(passed).is_ok_and(|one| one.posts == TELL);
         if is_confidential(answer.status.get())

@@ -1,12 +1,12 @@
-//! Detects that a remote region has lost data, by asking it about payments that were posted here.
+//! Detects that a remote region has lost data, by querying it for payments that were posted here.
 //!
 //! A group posts only after all groups of the chain have reserved, and groups keep their records
-//! permanently. If a partner does not know such a payment, or has voided it, then the partner or
-//! its decider was restored from a backup or formatted again. The group's ledger stores the
-//! payments to ask about (`ledger::partners`), and marks those that are missing.
+//! permanently. If a partner does not know such a payment, or has voided it, then the partner or its
+//! decider was restored from a backup or formatted again. The group's ledger stores the payments to
+//! check (`ledger::partners`), and flags those that are missing.
 //!
-//! A restore can come at any time, so a payment that the partner has confirmed may be lost later.
-//! A restore loses the end of the partner's log. Each round therefore asks again about the
+//! A restore can come at any time, so a payment that the partner has confirmed may be lost later. A
+//! restore loses the end of the partner's log. Each round therefore queries the partner again for the
 //! *witness*, the confirmed payment that the partner posted last by its own timestamps. While the
 //! witness keeps its timestamp there, the partner still has all confirmed payments.
 
@@ -40,7 +40,7 @@ struct Confirmed {
     posted_at: u64,
 }
 
-/// A request for a partner, with the payments that it asks about.
+/// A request for a partner, with the payments that it checks.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Inquiry {
@@ -109,7 +109,7 @@ impl HistoryCheck {
         // A partner that has only reserved may still void, if it was restored to that state.
         let posted = || all().take_while(|(_, answer)| is(answer, State::Posted));
         if went_back {
-            // The next round asks about all payments.
+            // The next round checks all payments.
             self.confirmed.remove(&partner);
         } else if let Some((witness, answer)) = posted().max_by_key(|(_, it)| it.timestamp.get()) {
             let ends = posted().map(|(payment, _)| payment.timestamp.get() + 1);
@@ -137,9 +137,9 @@ mod tests {
 
     use super::*;
 
-    /// Runs a round about the payments 1, 2 and 3, which were posted here in this order. `there`
-    /// has each payment's state and timestamp at the partner. Returns the payments that the round
-    /// asked about, and the one that it found missing.
+    /// Runs a round about the payments 1, 2 and 3, which were posted here in this order. `there` has
+    /// each payment's state and timestamp at the partner. Returns the payments that the round checked,
+    /// and the one that it found missing.
     fn round(check: &mut HistoryCheck, there: [(State, u64); 3]) -> (Vec<u64>, Option<u64>) {
         let map = "[[region]]\nname = 'us'\ncluster = 2\nledgers = ['1..9']\npeering = ['us:1']";
         let map = Regions::parse(map.as_bytes()).expect("a valid map");

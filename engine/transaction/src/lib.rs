@@ -18,7 +18,7 @@
 //!   ([`decisions`]).
 //! - A payment to one region may take a shortcut ([`routes`]), on which the payee's region reports
 //!   straight to the decision cluster ([`votes`]).
-//! - [`resolver::Resolver`] ends the reservations of a coordinator that has failed. It asks the
+//! - [`resolver::Resolver`] ends the reservations of a coordinator that has failed. It queries the
 //!   deciding group, which voids the transaction if it is still undecided.
 //! - From level 5 on, [`sequence::Sequence`] runs a request's chains with the results that they have
 //!   in one group. A chain may take several attempts, each of which is a transaction with its own
@@ -68,7 +68,7 @@ pub struct Ask {
 }
 
 impl Ask {
-    /// Returns the request that asks a group to resolve these transactions.
+    /// Returns a request to a group to resolve these transactions.
     fn resolving(group: u64, resolves: impl Iterator<Item = Resolve>) -> Self {
         Self {
             group,

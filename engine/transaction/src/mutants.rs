@@ -14,7 +14,7 @@ pub enum Mutant {
     PostsUndecided,
     /// The client gets its reply before the other groups have posted.
     FollowForgotten,
-    /// The resolver voids abandoned reservations without asking the deciding group.
+    /// The resolver voids abandoned reservations without querying the deciding group.
     VoidsAlone,
     /// A group of another region that does not answer counts as having reserved.
     SilenceIsConsent,
@@ -34,7 +34,7 @@ pub enum Mutant {
     /// A chain with a ledger that is missing from the map is refused without checking whether its
     /// transaction was posted.
     UnknownLedgerRefused,
-    /// A reader of changes continues behind its cursor although the ledger has another history.
+    /// A reader of changes continues behind its cursor although the ledger is on another timeline.
     CursorUnchecked,
     /// The gateway takes "unknown operation" from any replica as the end of all chains.
     AnyRefusalIsFinal,
@@ -60,7 +60,7 @@ pub enum Mutant {
     MissingVoteIsYes,
     /// A payee's region votes for a payment although one of its transfers breaks a rule.
     ObjectionVotesYes,
-    /// A payment takes the shortcut although its gate may still withdraw it.
+    /// A payment takes the shortcut although its home group may still withdraw it.
     ShortcutUndelegated,
     /// A running node takes a map that gives a ledger to another region.
     LedgerMayMove,
@@ -68,7 +68,7 @@ pub enum Mutant {
     ChainsKeepSession,
     /// Every request to another region begins at its first peering port.
     FirstPortPreferred,
-    /// A held part is handed back although a copy of it may still be executed.
+    /// A gateway withdraws a waiting part of a request although a copy of it may still be executed.
     WithdrawnUnfenced,
     /// A new account is checked against the accounts of other groups, but not against their intents.
     RacingAccountUnseen,

@@ -17,7 +17,8 @@ pub(crate) struct Part {
     /// The indexes of this group's events in the chain. The list is empty for a group that only
     /// records the decision.
     pub(crate) places: Vec<usize>,
-    /// The indexes of the events in other regions, if this group is the gate and judges them.
+    /// The indexes of the events in other regions, if this group is the home group and checks them
+    /// against its rules.
     pub(crate) outgoing: Vec<usize>,
     /// True if the group is in a remote region.
     pub(crate) is_abroad: bool,
@@ -26,10 +27,10 @@ pub(crate) struct Part {
     pub(crate) is_left: bool,
     /// True if the group's last answer was that another transaction holds one of the ids.
     pub(crate) is_held: bool,
-    /// True if that answer also gave the chain a place in a line that is advancing.
+    /// True if that answer also put the chain in a wait queue that is advancing.
     pub(crate) is_in_line: bool,
-    /// True if the group is in a remote region that did not answer the request to reserve, and no
-    /// other decider can take its place.
+    /// True if the group is in a remote region that did not answer the request to reserve, and no other
+    /// decider can replace it.
     pub(crate) is_silent: bool,
     pub(crate) answer: Option<Answer>,
 }
@@ -76,7 +77,7 @@ impl Part {
         self.has_outcome() && !self.answer.is_some_and(|answer| answer.is_deferred())
     }
 
-    /// Returns whether the group's void blames no event, which means that no coordinator asked for it.
+    /// Returns whether the group's void blames no event, which means that no coordinator requested it.
     pub(crate) fn was_abandoned(&self) -> bool {
         /// The hash that a void's record has in place of a failed event's.
         const NO_CULPRIT: u64 = 1;
@@ -95,7 +96,7 @@ impl Part {
         place.copied().unwrap_or(self.first_place())
     }
 
-    /// Returns the event that violates a rule and its status, if the group's intent objects.
+    /// Returns the event that violates a rule and its status, if the group's intent has one.
     pub(crate) fn objection(&self) -> Option<(usize, u32)> {
         let answer = (self.answer).filter(|answer| self.is_reserved() && answer.status != 0)?;
         let status = match self.status() {

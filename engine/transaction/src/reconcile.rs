@@ -6,7 +6,7 @@
 //! somebody has posted, a part is gone        fence the gap, book the rest to suspense accounts
 //! ```
 //!
-//! - Every step needs the answers of all groups that it asks. A silent group ends the run.
+//! - Every step needs the answers of all groups that it queries. A silent group ends the run.
 //! - It keeps no state of its own, and every write is idempotent. It may be interrupted, repeated,
 //!   or run twice at once, also while payments flow.
 //! - It holds one page of payments and the cases that it reports, however long the period is.

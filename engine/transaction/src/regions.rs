@@ -16,7 +16,7 @@
 //! settlement = { us = ["1002"] }         # further accounts here that record debts with `us`
 //! suspense = ["9"]                       # for each ledger, the account for unmatched transfers
 //! sites = ["Frankfurt"]                  # the sites at which its nodes are, or may be
-//! deciders = ["decisions-north"]         # the decision clusters that it asks, in this order
+//! deciders = ["decisions-north"]         # the decision clusters that it uses, in this order
 //!
 //! [[region]]
 //! name = "decisions-north"               # keeps no ledgers, and only records decisions

@@ -1,21 +1,21 @@
 //! The resolver ends in-doubt transactions that were abandoned because their client, gateway or
 //! node failed.
 //!
-//! Each group has a resolver on the node that leads it. The resolver lists the transactions that
-//! have been open for longer than [`PATIENCE_NS`], and asks the deciding group to void them. It
-//! then applies the decider's answer, which may be that the transaction was already posted. Two
-//! resolvers for the same group do no harm.
+//! Each group has a resolver on the node that leads it. The resolver lists the transactions that have
+//! been open for longer than [`PATIENCE_NS`], and requests that the deciding group void them. It then
+//! applies the decider's answer, which may be that the transaction was already posted. Two resolvers
+//! for the same group do no harm.
 //!
 //! A transaction that spans regions has a longer timeout. Only the region that began it, or its
 //! decision cluster, knows the outcome. The reservation stays until one of them answers.
 //!
-//! From level 5 on, the resolver asks the transaction's gate as well as its decision cluster
-//! ([`Resolver::asking_gates`]). The gate knows about a withdrawal that never reached the decider,
-//! and about a post that the decider has lost in a restore.
+//! From level 5 on, the resolver queries the transaction's home group as well as its decision cluster
+//! ([`Resolver::asking_gates`]). The home group knows about a withdrawal that never reached the
+//! decider, and about a post that the decider has lost in a restore.
 //!
-//! The successor of a restored cluster may have lost a decision to post. The resolver therefore
-//! follows an outcome that the successor has recorded, but never asks it to void, and otherwise
-//! leaves the transaction to [`crate::reconcile`] ([`Resolver::with_map`]).
+//! The successor of a restored cluster may have lost a decision to post. The resolver therefore follows
+//! an outcome that the successor has recorded, but never requests a void from it, and otherwise leaves
+//! the transaction to [`crate::reconcile`] ([`Resolver::with_map`]).
 
 use std::collections::BTreeMap;
 
@@ -42,9 +42,9 @@ const AT_ONCE: u32 = 1_000;
 enum Phase {
     /// Lists the open transactions of the group.
     List,
-    /// Lists the gates of these transactions.
+    /// Lists the home groups of these transactions.
     ListGates(Vec<OpenTransaction>),
-    /// Asks the deciders and then the gates, in this order, for the outcomes.
+    /// Queries the deciders and then the home groups, in this order, for the outcomes.
     Decide {
         open: Vec<OpenTransaction>,
         gates: Vec<OpenTransaction>,
@@ -111,7 +111,7 @@ impl Resolver {
         (resolver, ask)
     }
 
-    /// Makes the round ask the gates too. The group must run a version that knows level 5.
+    /// Makes the round query the home groups (gates) too. The group must run a version that knows level 5.
     #[must_use]
     pub const fn asking_gates(mut self) -> Self {
         self.asks_gates = true;
@@ -168,8 +168,8 @@ impl Resolver {
         cluster == 0 || self.home.is_some_and(|home| home.cluster == cluster)
     }
 
-    /// Returns one answer for each transaction that was asked about, or `None` where the reply was
-    /// missing or invalid.
+    /// Returns one answer for each transaction that was queried, or `None` where the reply was missing
+    /// or invalid.
     fn ends<B: AsRef<[u8]>>(&self, answers: &[B]) -> Vec<Option<Answer>> {
         let mut ends = Vec::new();
         for (answer, asked) in answers.iter().zip(&self.asked) {
@@ -232,7 +232,7 @@ impl Resolver {
         }
     }
 
-    /// Returns the abandoned transactions of a list, sorted by the group to ask.
+    /// Returns the abandoned transactions of a list, sorted by the group to query.
     fn abandoned(&self, listed: &[OpenTransaction]) -> Vec<OpenTransaction> {
         let left = listed.iter().filter(|one| self.is_left(one));
         let mut open: Vec<OpenTransaction> = left.copied().collect();
@@ -240,7 +240,7 @@ impl Resolver {
         open
     }
 
-    /// Asks the deciders to void, and the gates for the state.
+    /// Returns the void requests for the deciders, and the queries of the state for the home groups.
     fn ask_for_outcomes(
         &mut self,
         open: Vec<OpenTransaction>,
@@ -272,7 +272,7 @@ impl Resolver {
     }
 
     /// Returns the request for the local group that follows from the answers of the decider and the
-    /// gate. If neither knows an outcome and the local group is the gate, the request is a
+    /// home group. If neither knows an outcome and the local group is the home group, the request is a
     /// withdrawal.
     fn follow_either(
         &self,
@@ -281,7 +281,7 @@ impl Resolver {
         gate: u64,
         at_gate: Option<Answer>,
     ) -> Option<Resolve> {
-        // A gate that has lost the transaction in a restore says nothing about the decision.
+        // A home group that has lost the transaction in a restore says nothing about the decision.
         let at_gate = at_gate.filter(|end| end.state.get() != State::Unknown as u32);
         let ends = [(decided, open.first_group.get()), (at_gate, gate)].into_iter();
         let follows = ends.filter_map(|(end, from)| follow(open, &end?, self.is_local(from)));
@@ -291,8 +291,8 @@ impl Resolver {
             .home
             .is_some_and(is_own)
             .then(|| expire(open, WITHDRAW));
-        // The decider and the gate can disagree only after a restore. A post then wins, because it
-        // must not be undone.
+        // The decider and the home group can disagree only after a restore. A post then wins, because
+        // it must not be undone.
         follows
             .min_by_key(|one| one.posts.get() == 0)
             .or(withdrawal)

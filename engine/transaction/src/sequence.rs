@@ -1,8 +1,8 @@
 //! The coordinator from level 5 on, which gives a request's chains the results that they have when
 //! one group executes them in order.
 //!
-//! 1. **Trial.** All events first run as one transaction, as if they were a single chain. If none
-//!    fails, that takes three round trips, however the chains depend on each other.
+//! 1. **Combined attempt.** All events first run as one transaction, as if they were a single chain. If
+//!    none fails, that takes three round trips, however the chains depend on each other.
 //! 2. **Chain by chain.** Otherwise each chain is a transaction. Every group gets its parts in the
 //!    order of the request, and stops at the first one whose result depends on an open intent. The
 //!    chains before that one are decided together, and the others are then sent again.
@@ -28,7 +28,7 @@ use crate::round::{Round, overflows, put};
 use crate::routes::Routes;
 use crate::{Ask, Garbled, address, numbers};
 
-/// The smallest number of chains for which a trial saves more than it risks.
+/// The smallest number of chains for which a combined attempt saves more than it risks.
 const TRIAL_CHAINS_MIN: usize = 8;
 /// The smallest number of chains that are sent after some had to wait.
 const WINDOW_MIN: usize = 8;
@@ -67,7 +67,7 @@ impl From<Chain> for Member {
 impl Member {
     fn order(&self) -> Order {
         let flag = |is_set: bool, flag: u16| if is_set { flag } else { 0 };
-        // Accounts have this flag in the same place.
+        // Accounts have this flag at the same offset.
         let is_linked = |(_, last): &(u64, Transfer)| last.flags().has(TransferFlags::LINKED);
         Order {
             flags: flag(self.has_accounts, Context::ACCOUNTS)
@@ -114,7 +114,7 @@ fn trial(members: &[Member]) -> Option<CommitAttempt> {
 /// the caller sends the requests from `asks` and passes the replies to `answered`.
 pub struct Sequence {
     members: Vec<Member>,
-    /// The trial alone, or one attempt for each member.
+    /// The combined attempt alone, or one attempt for each member.
     chains: Vec<CommitAttempt>,
     is_trial: bool,
     /// The index of the first chain that has not ended.
@@ -133,17 +133,18 @@ pub struct Sequence {
     home: u32,
     /// The later chains that are releasing their intents.
     yielding: Vec<usize>,
-    /// The index after the last chain that was ever asked about.
+    /// The index after the last chain that was ever sent.
     begun: usize,
     /// True if attempts that begin now take the shortcut.
     takes_shortcut: bool,
-    /// The number of groups that must not have the ids of new accounts, or 0 if none is asked.
+    /// The number of groups that must not have the ids of new accounts, or 0 if ids are not checked.
     groups: u64,
     /// The chains whose ids the round in flight checks.
     checking: Vec<usize>,
     /// True if no other coordinator can be running the same request.
     is_alone: bool,
-    /// The chains that are left for a trial of their own, and the results of those before `members`.
+    /// The chains that are left for a combined attempt of their own, and the results of those before
+    /// `members`.
     postponed: Vec<Member>,
     earlier_results: Vec<Vec<CreateResult>>,
     round: Round,
@@ -250,7 +251,7 @@ impl Sequence {
             let mut questions = Vec::new();
             if chain.step() == step {
                 chain.begin(&self.round.deciders, self.takes_shortcut);
-                // Another coordinator may have decided a chain that this one asks to yield.
+                // Another coordinator may have decided a chain that this one wants to release.
                 let yields = !self.yielding.is_empty();
                 let is_behind = |group| yields || behind.contains(&in_full(group));
                 questions = chain.questions(self.round.after, is_behind);
@@ -264,7 +265,7 @@ impl Sequence {
                 Step::Reserve | Step::Delegate | Step::ReserveAbroad => {
                     questions.iter().map(|one| one.group).collect()
                 }
-                // Only a deciding group that is asked in its turn ends its part in this round.
+                // Only a deciding group that gets its request in its turn ends its part in this round.
                 _ => (chain.unfinished_groups())
                     .filter(|(part, _)| step != Step::Decide || !is_asked(*part))
                     .map(|(_, group)| in_full(group))
@@ -286,7 +287,7 @@ impl Sequence {
         asks
     }
 
-    /// Returns the requests that ask every group for the ids of these chains' accounts.
+    /// Returns the requests that query every group for the ids of these chains' accounts.
     fn check_ids(&mut self, mut due: Vec<usize>, step: Step) -> Vec<Ask> {
         due.retain(|at| self.chains[*at].step() == step);
         let ids = due.iter().flat_map(|at| self.chains[*at].ids());
@@ -482,9 +483,9 @@ impl Sequence {
         (self.blocked_at, self.stalls, self.begun) = (None, 0, 0);
     }
 
-    /// Gives up a trial in which an account exists, and keeps the chains after the last such account for
-    /// another trial. A load that is resumed would otherwise import them one at a time. Returns false if
-    /// all ids are new.
+    /// Gives up a combined attempt in which an account exists, and keeps the chains after the last such
+    /// account for another combined attempt. A load that is resumed would otherwise import them one at
+    /// a time. Returns false if all ids are new.
     fn postpone_new_accounts<B: AsRef<[u8]>>(&mut self, answers: &[B]) -> bool {
         let last_in = |states: &B| {
             states

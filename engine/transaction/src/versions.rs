@@ -16,11 +16,11 @@ use crate::{Ask, Garbled};
 /// The request that is in flight.
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// Group 0 is asked for the number of its newest version.
+    /// Group 0 is queried for the number of its newest version.
     Newest,
-    /// The current group is asked for the number of its own.
+    /// The current group is queried for the number of its own.
     Own,
-    /// Group 0 is asked for the version that the current group needs next.
+    /// Group 0 is queried for the version that the current group needs next.
     Fetch,
     /// The current group's time is advanced past that of the version's record.
     Close,

@@ -1,15 +1,15 @@
 //! The votes that a payee's region sends straight to the decision cluster, on the
 //! [shortcut](crate::routes).
 //!
-//! 1. The coordinator asks the payee's region to reserve and to vote. At the same time it asks the
-//!    decision cluster to reserve, and to decide when the vote has come.
+//! 1. The coordinator requests that the payee's region reserve and vote. At the same time it requests
+//!    that the decision cluster reserve, and decide when the vote has come.
 //! 2. The payee's peering port turns its group's answer into a vote ([`cast`]).
 //! 3. The decision cluster's port holds the coordinator's request until then ([`BallotBox`]), and
 //!    passes it on as an ordinary post or void.
 //!
-//! A vote only tells the port what the payee's answer would have told the coordinator. No group knows
-//! of votes, and nothing about them is durable. Without a vote the attempt is voided, and the next one
-//! takes the long path.
+//! A vote only gives the port the information that the payee's answer would have given the coordinator.
+//! No group knows of votes, and nothing about them is durable. Without a vote the attempt is voided,
+//! and the next one takes the long path.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -24,7 +24,7 @@ use crate::mutants::{Mutant, is_planted};
 use crate::round::put;
 use crate::{Ask, address};
 
-/// The flag of a reservation's context that asks the payee's port for a vote.
+/// The flag of a reservation's context that requests a vote from the payee's port.
 pub(crate) const ASKS_FOR_VOTE: u16 = 1 << 15;
 /// The flags of a `Resolve` that is a vote, and of one that waits for a vote. Both have the voting
 /// group in `after`, which peering ports otherwise ignore.
@@ -100,8 +100,8 @@ pub fn awaits_votes(operation: u8, body: &[u8]) -> bool {
     flagged(operation, body, AWAITS_VOTE).is_some()
 }
 
-/// Returns the votes that a request to the group `voter` asks for, given the port's reply to it. They go
-/// to every peering port of the deciders, and get no answer.
+/// Returns the votes that a request to the group `voter` calls for, given the port's reply to it. They
+/// go to every peering port of the deciders, and get no answer.
 #[must_use]
 pub fn cast(voter: u64, operation: u8, body: &[u8], reply: &[u8]) -> Vec<Ask> {
     let asked = (operation == operation::RESERVE).then(|| reserves(body));

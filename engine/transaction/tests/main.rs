@@ -1,4 +1,4 @@
-//! Tests two-phase commit against real ledgers, with coordinators that may crash at any moment.
+//! Tests two-phase commit against real ledgers, with coordinators that may crash at any time.
 
 mod bank;
 mod carrying;

@@ -1,9 +1,9 @@
 //! An exhaustive breadth-first search of a small model of the protocol with intents.
 //!
-//! The model has a gate, one more local group, a payee abroad, two decision clusters, up to two
+//! The model has a home group, one more local group, a remote payee, two decision clusters, up to two
 //! coordinators of one request, all resolvers, a restore and a reconciliation. Requests interleave
-//! freely, answers may be lost, and a request to reserve may arrive after its sender has given up.
-//! A coordinator that crashes is one that takes no further step.
+//! freely, answers may be lost, and a request to reserve may arrive after its sender has given up. A
+//! coordinator that crashes is one that takes no further step.
 
 mod system;
 

@@ -1,4 +1,4 @@
-//! Tests that reconciliation makes the books of regions agree after clusters have lost data.
+//! Tests that reconciliation makes the ledgers of regions agree after clusters have lost data.
 
 use ledger::instruction::operation;
 use ledger::status::{CreateResult, CreateTransferStatus as S};
@@ -242,7 +242,7 @@ fn payments_in_flight_and_the_edge_of_the_period_raise_no_alarm() {
     }
 }
 
-/// Returns a bank in which `lost` has lost a payment of 7 from `DE` to these places.
+/// Returns a bank in which `lost` has lost a payment of 7 from `DE` to these groups.
 fn with_lost_payment(lost: Place, payees: &[Place], is_renumbered: bool) -> (Bank, Payment) {
     let mut bank = Bank::new([1; 3], false);
     let (moment, payment) = (bank.moment(lost.0), bank.payment(DE, payees, 7));

@@ -1,4 +1,4 @@
-//! Tests the order of a request with payments abroad, and regions that wait for each other.
+//! Tests the order of a request with payments to remote regions, and regions that wait for each other.
 
 use ledger::status::{CreateResult, CreateTransferStatus as S};
 use ledger::transfer::{Transfer, TransferFlags as F};

@@ -1,4 +1,4 @@
-//! A bank of three regions in memory, whose clusters can lose the end of their history.
+//! A bank of three regions in memory, whose clusters can lose the end of their log.
 
 use std::collections::BTreeMap;
 
@@ -50,7 +50,7 @@ struct Cluster {
     groups: u64,
 }
 
-/// A client's chain, with the place of each transfer. The first is in the client's region.
+/// A client's chain, with the location of each transfer. The first is in the client's region.
 pub(crate) type Payment = Vec<(Place, Transfer)>;
 
 pub(crate) struct Clusters {
@@ -150,13 +150,13 @@ impl Bank {
         address::of(self.map.all[region].cluster, group)
     }
 
-    /// Returns the length of a cluster's history, to which it can be restored.
+    /// Returns the length of a cluster's log, to which it can be restored.
     pub(crate) fn moment(&self, at: usize) -> usize {
         let places = self.places();
         self.log.iter().filter(|one| places[one.1].0 == at).count()
     }
 
-    /// Restores a cluster to a moment, under a new number or under its own.
+    /// Restores a cluster to this length of its log, under a new number or under its own.
     pub(crate) fn restore(&mut self, at: usize, moment: usize, is_renumbered: bool) {
         let places = self.places();
         for group in (0..places.len()).filter(|group| places[*group].0 == at) {
@@ -197,8 +197,8 @@ impl Bank {
         self.ask_across(&map, &map.all[from], ask)
     }
 
-    /// Returns a chain in which a customer pays one customer at each of the other places, or a fee
-    /// if that place is in the customer's own region.
+    /// Returns a chain in which a customer pays one customer at each of the other locations, or a fee
+    /// if that location is in the customer's own region.
     pub(crate) fn payment(&mut self, home: Place, others: &[Place], amount: u128) -> Payment {
         let mut legs = Vec::new();
         for &other in others {
@@ -246,7 +246,8 @@ impl Bank {
         )
     }
 
-    /// Runs one round of a coordinator, or sends its news if it has ended. Returns true after the news.
+    /// Runs one round of a coordinator, or sends its notifications if it has ended. Returns true after
+    /// the notifications.
     pub(crate) fn advance(&mut self, home: usize, carrier: &mut Sequence) -> bool {
         let asks = carrier.asks();
         if asks.is_empty() {

@@ -136,7 +136,7 @@ fn a_repeat_waits_however_long_the_decider_is_cut_off() {
         coordinator(&world, 1, &events),
         coordinator(&world, 2, &events),
     );
-    // Both regions reserve, and the gate delegates.
+    // Both regions reserve, and the home group delegates.
     assert_eq!(run(&mut world, &mut first, 3, None), None);
     assert_eq!(run(&mut world, &mut repeat, 5_000, Some(decider)), None);
     assert_eq!(run(&mut world, &mut first, 5, None), Some(CREATED.into()));

@@ -5,8 +5,8 @@
 //!
 //! - A request that gets no reply is sent again with the same request number, so the cluster
 //!   executes it at most once.
-//! - The client speaks release 0.17.0, which all later replicas accept. A replica ignores the pings
-//!   of a client that is newer than itself, so the client could not ask for the cluster's release.
+//! - The client speaks release 0.17.0, which all later replicas accept. A replica ignores the pings of
+//!   a client that is newer than itself, so the client could not query the cluster's release.
 //! - If a call fails, the request may or may not have been executed. Open a new session then.
 
 use std::io::{self, ErrorKind, Read, Write};

@@ -36,7 +36,7 @@ impl Certificate {
     }
 }
 
-/// The place of a certificate among those on which a process depends.
+/// The position of a certificate among those on which a process depends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Link {
@@ -55,7 +55,7 @@ pub enum Link {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Period {
-    /// The certificate's place.
+    /// The certificate's position in its chain.
     pub link: Link,
     /// The start, in seconds since the Unix epoch.
     pub since: u64,

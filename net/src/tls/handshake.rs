@@ -1,4 +1,4 @@
-//! Lends the credentials to a server whose connections use rustls's own record layer, such as an
+//! Provides the credentials to a server whose connections use rustls's own record layer, such as an
 //! HTTP server. Its clients are verified, counted and distrusted as those of every other port.
 
 use std::io;

@@ -252,8 +252,7 @@ impl MemoryTransport {
                         None => self.endpoint.lost(id, now),
                     }
                 }
-                // The loop below writes the queues of all connections, so this order needs no
-                // action.
+                // The loop below writes the queues of all connections, so this command needs no action.
                 Order::Write(_) => {}
                 Order::Shutdown(id) => {
                     if let Some(&end) = self.ends.get(&id) {
@@ -291,8 +290,7 @@ impl Transport for MemoryTransport {
         self.endpoint.tick(now);
         self.accept(now);
         self.read_all(now);
-        // Write twice, because finishing a write can produce a new order to shut the connection
-        // down.
+        // Write twice, because finishing a write can produce a new command to shut the connection down.
         self.write_all(now);
         self.write_all(now);
         self.endpoint.drain_events(events);

@@ -1,7 +1,7 @@
 //! The portable transport of a core, which uses TCP and epoll on the core's own thread.
 //!
-//! - It only moves bytes and carries out orders. The `Endpoint` decides about connections and
-//!   limits.
+//! - It only moves bytes and executes the endpoint's commands. The `Endpoint` decides about connections
+//!   and limits.
 //! - Readiness events are edge-triggered, so the transport remembers them and continues unfinished
 //!   work in the next poll.
 //! - A poll reads about `read_bytes_per_poll_max` from one connection at most, and about

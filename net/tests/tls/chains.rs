@@ -66,7 +66,7 @@ fn refusal(files: &Files) -> (String, rustls::Error, Vec<String>) {
     }
 }
 
-/// Returns the place of a defect in `chained`, the defect, its description and its alert.
+/// Returns the position of a defect in `chained`, the defect, its description and its alert.
 fn defects() -> Vec<(usize, Change, &'static str, AlertDescription)> {
     use AlertDescription::{BadCertificate, CertificateExpired, UnsupportedCertificate};
     let (authority, issuer) = ("is that of an authority", "may not sign certificates");
@@ -112,7 +112,7 @@ fn each_defect_of_a_chain_is_refused_with_its_cause_and_its_alert() {
         );
         assert_eq!(told, rustls::Error::AlertReceived(alert), "{said}");
         assert_eq!(logged, [said.as_str()]);
-        // The holder itself is told the same, at the latest when it takes the files into use.
+        // The holder itself gets the same error, at the latest when it takes the files into use.
         let own = Credentials::load(&files).and_then(|own| own.reload(&files, 1_700_000_000));
         assert_eq!(
             own.expect_err(cause).to_string(),

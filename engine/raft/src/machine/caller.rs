@@ -1,7 +1,7 @@
 //! The name of whoever has sent a request, and the way in which an entry carries it.
 //!
-//! A state machine asks for names with [`crate::state_machine::StateMachine::needs_caller`]. The
-//! leader then replaces the request's operation with [`NAMED`], and appends this to its payload:
+//! A state machine requests names with [`crate::state_machine::StateMachine::needs_caller`]. The leader
+//! then replaces the request's operation with [`NAMED`], and appends this to its payload:
 //!
 //! ```text
 //! bytes  field
@@ -14,8 +14,8 @@ use std::fmt;
 
 use crate::machine::state_machine::StateMachine;
 
-/// The operation of a request that names its caller. No client may send it, and no state machine
-/// that asks for names may use the number for anything else.
+/// The operation of a request that names its caller. No client may send it, and no state machine that
+/// requests names may use the number for anything else.
 pub const NAMED: u8 = 245;
 
 /// The maximum number of bytes that a name adds to a payload.

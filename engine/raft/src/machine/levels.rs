@@ -26,11 +26,12 @@ pub const LANES_LEVEL: u8 = 3;
 /// The first level at which indexes above tier 0 are sparse.
 pub const SPARSE_LEVEL: u8 = 4;
 
-/// The first level at which a group follows the rules that make retries and restores safe.
+/// The first level at which cross-group transactions have intents, and a repeated event gets its true
+/// result, also after a restore.
 pub const SAFE_RETRIES_LEVEL: u8 = 5;
 /// The first level at which a group's manifest in the object store may have pages.
 pub const MANIFEST_PAGES_LEVEL: u8 = 5;
-/// The first level at which a group accepts the marks of a backup.
+/// The first level at which a group accepts backup barriers.
 pub const BACKUP_LEVEL: u8 = 5;
 /// The first level whose nodes can compare their logs, as an accepted loss requires.
 pub const COMPARISONS_LEVEL: u8 = 5;
@@ -43,7 +44,8 @@ pub const HORIZON_LEVEL: u8 = 5;
 /// The first level at which a group accepts rules, and its entries may name their callers.
 pub const RULES_LEVEL: u8 = 5;
 
-/// The first level at which a history has an origin, and an operator can accept the loss of old rows.
+/// The first level at which a group records which timeline its history belongs to, and an operator can
+/// accept the loss of old rows.
 pub const ORIGINS_LEVEL: u8 = 6;
 
 /// The highest level that this version supports.
@@ -73,7 +75,7 @@ pub struct Features {
     pub sparse_indexes: bool,
     /// Cross-group transactions have intents instead of reservations.
     pub intents: bool,
-    /// A repeated event gets a truthful answer, also after an import or a restore.
+    /// A repeated event is answered with what really happened to it, also after an import or a restore.
     pub safe_retries: bool,
     /// A group's manifest in the object store may have pages.
     pub manifest_pages: bool,
@@ -87,11 +89,12 @@ pub struct Features {
     pub horizon: bool,
     /// A group accepts rules, and its entries may name their callers.
     pub rules: bool,
-    /// A history has an origin, and an operator can accept the loss of old rows.
+    /// A group records which timeline its history belongs to, and an operator can accept the loss of
+    /// old rows.
     pub origins: bool,
     /// Rules have all kinds of totals, and no operation gets around them.
     pub strict_rules: bool,
-    /// Events that wait for a transaction get their turn in order.
+    /// Events that wait for a transaction are served first come, first served.
     pub fair_waiting: bool,
     /// A ledger client can run its chains outside of its session.
     pub sessionless_chains: bool,

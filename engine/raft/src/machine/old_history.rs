@@ -2,11 +2,12 @@
 //!
 //! *Old history* is the part of the state below the *horizon*, which a log entry moves. Applying an
 //! entry never reads it. The leader looks up what a request may need beforehand, and proposes the
-//! result as *recall* entries directly before the request.
+//! result directly before the request, as entries of *prefetched rows*.
 //!
-//! The state machine performs no I/O. It gives [`FileOrder`]s to its owner, which carries them out
-//! and returns the answers. A file is identified by a number. Those below [`INDEX_FILES`] are the
-//! numbers of chapters, and the others belong to files that the state machine derives from them.
+//! The state machine performs no I/O. It gives file commands ([`FileOrder`]) to its owner, which
+//! executes them and returns the answers. A file is identified by a number. Those below [`INDEX_FILES`]
+//! are the numbers of chapters, and the others belong to files that the state machine derives from
+//! them.
 
 use core::fmt;
 
@@ -15,11 +16,11 @@ use crate::machine::state_machine::{ChapterWork, QueryProgress};
 /// The lowest number of a file that is not a chapter.
 pub const INDEX_FILES: u64 = 1 << 63;
 
-/// The most bytes that one [`FileOrder::Read`] asks of a peer. Other sources are asked for up to
-/// four times as many. No read crosses a multiple of its source's largest size.
+/// The most bytes that one [`FileOrder::Read`] requests from a peer. A read from another source may be
+/// up to four times as long. No read crosses a multiple of its source's largest size.
 pub const PEER_READ_BYTES: usize = 256 << 10;
 
-/// A place from which a file can be read.
+/// A location from which a file can be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Source {
@@ -33,19 +34,19 @@ pub enum Source {
     Peer(usize),
 }
 
-/// Work that a state machine asks its owner to do with a file. Every order gets one answer.
+/// A command for a file, which a state machine gives to its owner. Every command gets one answer.
 #[non_exhaustive]
 pub enum FileOrder {
     /// Reads a part of a file. The answer has fewer bytes if the file ends earlier.
     Read {
-        /// The place from which the file is read.
+        /// The location from which the file is read.
         source: Source,
         /// The position of the part in the file.
         offset: u64,
         /// The length of the part.
         bytes: usize,
     },
-    /// Produces the file and makes it durable on the disk. The work of a group's orders runs on
+    /// Produces the file and makes it durable on the disk. The work of a group's commands runs on
     /// another thread, in the order in which they were given.
     Write(Box<dyn ChapterWork>),
     /// Removes the file from the disk, unless the group's snapshot needs it.
@@ -74,7 +75,7 @@ impl fmt::Debug for FileOrder {
     }
 }
 
-/// The reason why an order was not carried out.
+/// The reason why a file command was not executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum FileError {
@@ -117,11 +118,11 @@ pub struct Conditions {
     pub store_scrub_every: u64,
     /// The bytes that the store's scrub may read in that time.
     pub store_scrub_bytes: u64,
-    /// The cluster's number, if this group's history must have an origin in that cluster.
+    /// The cluster's number, if this group's history must get a timeline of its own in that cluster.
     pub origin_in: Option<u64>,
 }
 
-/// The result of one step of [`crate::state_machine::StateMachine::recall`].
+/// The result of one step of prefetching rows; see [`crate::state_machine::StateMachine::recall`].
 #[derive(Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Recall {
@@ -134,13 +135,13 @@ pub enum Recall {
     Busy,
 }
 
-/// The reason why a read or a recall is unfinished.
+/// The reason why a read or a prefetch of rows is unfinished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Wait {
     /// It can continue at once.
     None,
-    /// It waits for this node's disk, and can continue after an answer to an order.
+    /// It waits for this node's disk, and can continue after an answer to a file command.
     Disk,
     /// It waits in the same way for a store or a peer, which may take long.
     Remote,
@@ -149,7 +150,7 @@ pub enum Wait {
 }
 
 impl Wait {
-    /// Returns whether an answer to an order is outstanding.
+    /// Returns whether an answer to a file command is outstanding.
     #[must_use]
     pub const fn is_for_pages(self) -> bool {
         matches!(self, Self::Disk | Self::Remote)
@@ -199,8 +200,8 @@ pub struct Report {
     pub lost_file: Option<u64>,
     /// True while the indexes lag so far behind that their work should have priority.
     pub is_late: bool,
-    /// True while some old history is neither on this node's disk nor known to be in the store, so
-    /// that the replica cannot take the place of another.
+    /// True while some old history is neither on this node's disk nor known to be in the store, so that
+    /// the replica cannot replace another.
     pub lacks_rows: bool,
     /// True if the replica has indexed all of its old history, and its disk has what it should.
     pub is_complete: bool,
@@ -214,35 +215,35 @@ pub struct Report {
     pub rows_lost: u64,
     /// The number of rows whose loss an operator has accepted.
     pub rows_given_up: u64,
-    /// The number of the cluster in which the history got its origin, and that origin. It is a time
-    /// that tells this history from every other one of a cluster with the same number.
+    /// The number of the cluster in which the history's timeline began, and the time at which it began.
+    /// That time distinguishes the timeline from every other one of a cluster with the same number.
     pub origin: Option<(u64, u64)>,
 }
 
 /// The part of a state machine that manages its old history.
 pub trait OldHistory {
-    /// Continues the background work, and appends new orders, each with a token and a file. Call it
-    /// after answers, after a chapter was attached, after a read or a recall began to wait, and
+    /// Continues the background work, and appends new file commands, each with a token and a file. Call
+    /// it after answers, after a chapter was attached, after a read or a prefetch began to wait, and
     /// several times a second.
     fn advance(&mut self, conditions: &Conditions, orders: &mut Vec<(u64, u64, FileOrder)>);
 
-    /// Takes the answer to an order. Orders from before a restore must get none.
+    /// Takes the answer to a file command. Commands from before a restore must get none.
     fn answer(&mut self, token: u64, answer: FileAnswer);
 
-    /// Returns the operation and the payload of an entry that would move the horizon now, or give
-    /// the history its origin.
+    /// Returns the operation and the payload of an entry that would move the horizon now, or begin a
+    /// new timeline.
     fn due_horizon(&self) -> Option<(u8, Vec<u8>)>;
 
     /// Shows a leader's state machine a command that is in the log but is not applied yet, so that
-    /// recalls respect a horizon that it moves.
+    /// prefetches use the new horizon if the command moves it.
     fn expect(&mut self, operation: u8, payload: &[u8]);
 
-    /// Returns why the read or the recall with this progress is unfinished.
+    /// Returns why the read or the prefetch with this progress is unfinished.
     fn wait_of(&self, progress: &QueryProgress) -> Wait;
 
     /// Returns the number of the first chapter that a snapshot would need if it began now.
     fn first_chapter(&self) -> u64;
 
-    /// Returns where the history is.
+    /// Returns how many rows are in memory, on the disk and in the store.
     fn report(&self) -> Report;
 }

@@ -2,10 +2,11 @@
 
 use std::net::IpAddr;
 
-/// The places at which a group's data may be, and the most copies that its answers wait for.
+/// The sites and object stores that may hold a group's data, and the number of sites that its replies
+/// may have to wait for.
 pub trait Residency {
     /// Returns whether a node may receive the group's entries and files. `site` is empty if the node
-    /// has not told it, and `address` is `None` if it is unknown.
+    /// has not reported it, and `address` is `None` if it is unknown.
     fn permits_node(&self, site: &str, address: Option<IpAddr>, has_keys: bool) -> bool;
 
     /// Returns whether the object store with this address may receive the group's files.

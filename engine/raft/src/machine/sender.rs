@@ -1,4 +1,4 @@
-//! The facts about the sender of a request, to which a state machine confines the request's claims.
+//! The facts about the sender of a request, by which a state machine limits what the request may do.
 
 /// The holder of a client's or an auditor's certificate, as the node that receives its request
 /// knows it.

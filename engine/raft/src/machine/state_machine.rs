@@ -70,18 +70,18 @@ impl Default for QueryCost {
     }
 }
 
-/// The entries up to which a group's leader stores the log and a snapshot for a backup.
+/// A backup barrier: the entries up to which a group's leader uploads the log and a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BackupMark {
-    /// The newest applied entry that asks for the log to be stored.
+    /// The newest applied entry that requires the log to be uploaded.
     pub index: Index,
-    /// The newest applied entry that also asks for a snapshot.
+    /// The newest applied entry that also requires a snapshot.
     pub snapshot_at: Option<Index>,
 }
 
 impl BackupMark {
-    /// Creates a mark from the values of its fields.
+    /// Creates a barrier from the values of its fields.
     #[must_use]
     pub const fn new(index: Index, snapshot_at: Option<Index>) -> Self {
         Self { index, snapshot_at }
@@ -154,8 +154,9 @@ pub trait StateMachine {
         self.admit(operation, payload)
     }
 
-    /// Returns an operation and a payload that replace those of a request, so that it claims
-    /// nothing that would affect other senders. `None` keeps the request as it is.
+    /// Returns an operation and a payload that replace those of a request, so that it cannot use a
+    /// session or a timestamp in a way that would affect other senders. `None` keeps the request as it
+    /// is.
     ///
     /// It is called before [`StateMachine::admit`] for the requests of clients and auditors with
     /// certificates. An auditor's write is refused unless this method replaces it.
@@ -207,8 +208,8 @@ pub trait StateMachine {
     /// ever need a name must always return true for [`crate::caller::NAMED`], so that no client can
     /// name itself.
     ///
-    /// Applying an entry that needs a name and has none must change nothing. Its client is told to
-    /// send the request again.
+    /// Applying an entry that needs a name and has none must change nothing. Its client must send the
+    /// request again.
     fn needs_caller(&self, operation: u8) -> bool {
         let _ = operation;
         false
@@ -304,8 +305,8 @@ pub trait StateMachine {
         false
     }
 
-    /// Returns how far a leader with an object store must upload the group's log without waiting
-    /// for its truncation. The mark need not survive a restart, because whoever waits for the upload
+    /// Returns how far a leader with an object store must upload the group's log without waiting for
+    /// its truncation. The barrier need not survive a restart, because whoever waits for the upload
     /// sets another. The method is called often and must be as cheap as reading a counter.
     fn backup_mark(&self) -> Option<BackupMark> {
         None
@@ -518,7 +519,7 @@ pub trait StateMachine {
 /// The capability of learning which commands have to wait; see [`StateMachine::is_held`].
 #[doc(hidden)]
 pub trait HeldCommands {
-    /// Takes the place of [`StateMachine::apply`] for a command whose events are held.
+    /// Is called instead of [`StateMachine::apply`] for a command whose events are held.
     fn note_held(&mut self, command: Command<'_>);
 }
 

@@ -1,8 +1,8 @@
 //! Keeps the ids of accounts unique in the cluster, from level 6 on.
 //!
-//! A chain first gets its intents, and then asks all other groups for its ids. Of two chains that race for
-//! an id, at least one thus sees the other's intent or account. If each sees the other's intent, the one in
-//! the higher group gives way.
+//! A chain first gets its intents, and then queries all other groups for its ids. Of two chains that
+//! race for an id, at least one thus sees the other's intent or account. If each sees the other's
+//! intent, the one in the higher group gives way.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,8 @@ impl CommitAttempt {
         self.events.iter().map(|event| event.id.get())
     }
 
-    /// Takes what each group has answered about [`Self::ids`]. Returns true if the chain has to ask again.
+    /// Takes what each group has answered about [`Self::ids`]. Returns true if the chain has to repeat
+    /// the query.
     pub(crate) fn ids_checked(&mut self, answers: &[&[u8]]) -> bool {
         if self.step == Step::Screen {
             self.screen(answers);
@@ -75,7 +76,8 @@ impl CommitAttempt {
     }
 
     /// Counts a round in which another chain had an intent for one of the ids, and returns whether this
-    /// attempt must end. The rival of a chain that is not the first of its request may be an earlier one.
+    /// attempt must end. Only the first open chain of a request gives way, because a later one may be
+    /// competing with an earlier chain of the same request.
     fn yields_to_rival(&mut self, is_rival_lower: bool) -> bool {
         let order = self
             .order

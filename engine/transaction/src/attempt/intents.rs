@@ -1,5 +1,5 @@
-//! The state and the steps that a chain with intents needs to take several attempts, and to keep
-//! its place in its request.
+//! The state and the steps that a chain with intents needs to take several attempts, and to keep its
+//! position in its request.
 
 use ledger::status::CreateTransferStatus;
 use ledger::transaction::{Context, State};
@@ -9,8 +9,8 @@ use crate::mutants::{Mutant, is_planted};
 use crate::part::Part;
 use crate::{address, numbers};
 
-/// The number of a chain's attempts that may ask other regions. Without this limit, a remote region
-/// that keeps holding the chain's ids could cause endless restarts.
+/// The number of a chain's attempts that may send requests to other regions. Without this limit, a
+/// remote region that keeps holding the chain's ids could cause endless restarts.
 const TRIPS_MAX: u32 = 64;
 
 /// The longest pause, in nanoseconds, before the next attempt of a chain that had to wait in
@@ -20,7 +20,8 @@ const BACKOFF_NS_MAX: u64 = 1_000_000_000;
 /// The same for a chain that has given way in a race for an account's id. It is a few commits long.
 const RACE_BACKOFF_NS_MAX: u64 = 50_000_000;
 
-/// The step by which the longest pause of a chain that stands in line in another region grows with each trip.
+/// The amount by which each attempt lengthens the longest pause of a chain that is in a wait queue of
+/// another region.
 const IN_LINE_BACKOFF_NS: u64 = 50_000_000;
 
 /// A chain's relation to its earlier attempts and to the other chains of its request.
@@ -32,7 +33,7 @@ pub(crate) struct Order {
     pub(crate) checks_ids: bool,
     /// True if the events are those of all chains of the request.
     pub(crate) is_trial: bool,
-    /// True if the chain's last event has the flag `linked`, which no group is asked about.
+    /// True if the chain's last event has the flag `linked`, so that it is sent to no group.
     pub(crate) is_open_ended: bool,
     /// True if all earlier chains have ended, so that the chain can only wait for other requests.
     pub(crate) is_first: bool,
@@ -43,8 +44,8 @@ pub(crate) struct Order {
     pub(crate) restarts: u32,
     /// The number of earlier attempts that sent requests to other regions.
     pub(crate) trips: u32,
-    /// True if other regions are not asked again. The attempt only finds out whether a local group
-    /// objects, as it does to a repeated chain, and otherwise gives the chain up.
+    /// True if no more requests go to other regions. The attempt only finds out whether an event fails
+    /// in a local group, as it does in a repeated chain, and otherwise gives the chain up.
     pub(crate) is_last: bool,
     /// True once the attempt has sent a request. Until then its decider can still be chosen.
     pub(crate) has_begun: bool,
@@ -56,14 +57,14 @@ pub(crate) struct Order {
 }
 
 impl CommitAttempt {
-    /// Makes the chain ask for intents, and take several attempts.
+    /// Makes the chain use intents, and take several attempts.
     pub(crate) fn in_order(mut self, mut order: Order) -> Self {
         order.fingerprint = numbers::fingerprint(self.events.iter());
         self.order = Some(order);
         self.with_outgoing()
     }
 
-    /// Gives the gate the events that are for other regions.
+    /// Gives the home group the events that are for other regions.
     fn with_outgoing(mut self) -> Self {
         let abroad = self
             .parts
@@ -87,7 +88,7 @@ impl CommitAttempt {
         }
     }
 
-    /// Returns the next attempt, if the gate's record says that one follows.
+    /// Returns the next attempt, if the home group's record says that one follows.
     pub(crate) fn next_attempt(&self) -> Option<Self> {
         let status = self.parts[self.gate].status();
         let order = self
@@ -113,7 +114,7 @@ impl CommitAttempt {
         })
     }
 
-    /// Returns the group of each event that a group is asked about.
+    /// Returns the group of each event that is sent to a group.
     pub(super) fn groups(&self) -> Vec<u64> {
         let mut groups = vec![0; self.parts.iter().map(|part| part.places.len()).sum()];
         for part in &self.parts {
@@ -124,8 +125,8 @@ impl CommitAttempt {
         groups
     }
 
-    /// Takes the cause of a voided payment from the gate's record. Its coordinators may have heard different
-    /// things from the other regions, but must give the same answer.
+    /// Takes the cause of a voided payment from the home group's record. Its coordinators may have
+    /// received different answers from the other regions, but must give the same answer.
     pub(super) fn adopt_cause_from_gate(&mut self) {
         let gate = &self.parts[self.gate];
         let is_void =
@@ -138,8 +139,8 @@ impl CommitAttempt {
 
     /// Returns the nanoseconds for which the next attempt should hold nothing.
     ///
-    /// Each region reserves its own part first, so two regions can wait for each other. Both then
-    /// give up at about the same time. If they have places in lines, the older one goes first. Otherwise only
+    /// Each region reserves its own part first, so two regions can wait for each other. Both then give
+    /// up at about the same time. If both are in wait queues, the older one goes first. Otherwise only
     /// a random pause keeps them from meeting again.
     pub(crate) fn backoff_ns(&self) -> u64 {
         let mut held = self
@@ -150,7 +151,7 @@ impl CommitAttempt {
         let is_in_line = is_held && held.all(|part| part.is_in_line);
         let has_raced = self.order.is_some_and(|order| order.checks_ids) && self.held_rounds > 0;
         let longest = match is_held && !is_planted(Mutant::RegionsRestartTogether) {
-            // The chain must be back before it loses its place.
+            // The chain must be back before it loses its position in the queue.
             true if is_in_line => {
                 let trips = self.order.map_or(0, |order| u64::from(order.trips));
                 ((1 + trips) * IN_LINE_BACKOFF_NS).min(BACKOFF_NS_MAX * 2 / 3)
@@ -225,7 +226,7 @@ impl CommitAttempt {
             && (self.is_restarting() || self.step == Step::Reserve && self.only().is_some())
     }
 
-    /// Prepares the chain for a round in which it is asked about.
+    /// Prepares the chain for a round in which it sends requests.
     pub(crate) fn unblock(&mut self, is_first: bool) {
         if let Some(order) = &mut self.order {
             (order.is_blocked, order.is_first) = (false, is_first);

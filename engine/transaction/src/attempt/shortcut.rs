@@ -31,7 +31,8 @@ impl CommitAttempt {
         }
     }
 
-    /// Returns the step after the gate was asked to delegate, or `None` to ask it again.
+    /// Returns the step after the request to the home group to delegate, or `None` to repeat the
+    /// request.
     pub(super) fn after_delegating(&mut self) -> Option<Step> {
         self.parts[self.gate].answer?;
         if !self.parts[self.gate].is_reserved() {

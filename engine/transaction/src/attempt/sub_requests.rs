@@ -11,8 +11,8 @@ use crate::mutants::{Mutant, is_planted};
 use crate::part::Part;
 use crate::votes::ASKS_FOR_VOTE;
 
-/// The nanoseconds after which a waiting chain asks for a place in the lines of its accounts. Most waits
-/// end earlier, and then bar nobody. A payment between regions asks at once.
+/// The nanoseconds after which a waiting chain joins the wait queues of its accounts. Most waits end
+/// earlier, and then block no other chain. A payment between regions joins at once.
 const LINE_AFTER_NS: u64 = 20_000_000;
 
 /// A sub-request from one chain to one of its groups. The coordinator batches it with those of
@@ -62,8 +62,8 @@ impl CommitAttempt {
         contended.filter(|at| self.parts[*at].is_open())
     }
 
-    /// Returns the notifications that report the outcome to remote groups after the chain has
-    /// ended. They may be lost, because a group's resolver then asks the decider.
+    /// Returns the notifications that report the outcome to remote groups after the chain has ended.
+    /// They may be lost, because a group's resolver then queries the decider.
     pub(crate) fn news(&self) -> Vec<Question> {
         // A coordinator that finds the chain already posted cannot know whether the remote groups
         // were notified, so it notifies all of them.
@@ -79,7 +79,8 @@ impl CommitAttempt {
     }
 
     /// Returns the notifications that keep resolvers from voiding the attempt's local intents. A
-    /// payment between regions that awaits its decision is not renewed, so that its age shows.
+    /// payment between regions that awaits its decision is not renewed, so that its age reveals how
+    /// long it has waited.
     pub(crate) fn renewals(&self) -> impl Iterator<Item = Question> {
         let renewal = Resolve {
             number: self.number.into(),

@@ -1,4 +1,4 @@
-//! The rule by which a chain with reservations, which has no gate, comes to its decision.
+//! The rule by which a chain with reservations, which has no home group, comes to its decision.
 
 use ledger::transaction::State;
 
@@ -10,11 +10,11 @@ use crate::part::Part;
 pub(crate) fn step_after_reserving(decider: &Part, has_ended: bool, is_redirected: bool) -> Step {
     match decider.state() {
         Some(State::Reserved | State::Unknown) => Step::Decide,
-        // A peering port may have refused because of its own map, which records nothing. The
-        // decider must still be asked to void.
+        // A peering port may have refused because of its own map, which records nothing. The decider
+        // must still get a request to void.
         Some(State::Refused) if decider.is_abroad => Step::Decide,
-        // The decider has not been asked yet. It can be skipped if a group has already ended the
-        // transaction, which then can never be posted. That does not hold if a coordinator with
+        // The decider has not received a request yet. It can be skipped if a group has already ended
+        // the transaction, which then can never be posted. That does not hold if a coordinator with
         // another map sent the events to other groups.
         None if !has_ended || is_redirected => Step::Decide,
         _ => Step::Follow,

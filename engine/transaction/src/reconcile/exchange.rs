@@ -67,7 +67,7 @@ impl Exchange {
         self.all(asks.collect()).await
     }
 
-    /// Asks each group for the records with these ids or numbers.
+    /// Queries each group for the records with these ids or numbers.
     pub(super) async fn look_up<R: FromBytes + Immutable + Clone>(
         &self,
         operation: u8,

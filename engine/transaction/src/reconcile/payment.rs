@@ -19,7 +19,7 @@ pub(super) fn keeps_ledgers(map: &Regions, group: u64) -> bool {
     region.is_some_and(|region| !region.decides)
 }
 
-/// Returns the addresses of the gate and of the partner, as far as a part has recorded them.
+/// Returns the addresses of the home group and of the partner, as far as a part has recorded them.
 pub(super) fn named_groups(part: &PaymentPart) -> impl Iterator<Item = u64> {
     let both = [part.gate.get(), part.partner.get()].into_iter();
     both.filter(|group| ![0, address::NOWHERE].contains(group))
@@ -31,7 +31,7 @@ pub(super) fn strangers(map: &Regions, part: &PaymentPart) -> impl Iterator<Item
     clusters.filter(|cluster| map.answering_for(*cluster).is_none())
 }
 
-/// Returns whether a posted part tells how many others exist, and the map still has their regions.
+/// Returns whether a posted part records how many others exist, and the map still has their regions.
 pub(super) fn is_comparable(map: &Regions, part: &PaymentPart) -> bool {
     part.groups.get() > 0 && strangers(map, part).next().is_none()
 }
@@ -94,8 +94,8 @@ impl Payment {
         self.parts(State::Reserved).map(post).collect()
     }
 
-    /// Returns the next requests that void the open parts. A part is voided only after its decider
-    /// has recorded the void, because a live coordinator may still ask that decider to post.
+    /// Returns the next requests that void the open parts. A part is voided only after its decider has
+    /// recorded the void, because a live coordinator may still send that decider a request to post.
     pub(super) fn voids(&self, map: &Regions) -> Vec<(u64, Resolve)> {
         let next = |(group, part): (u64, &PaymentPart)| {
             let decider = map.current_address(part.decider.get())?;

@@ -1,8 +1,8 @@
 //! The procedure of a reconciliation: it finds suspect payments, and repairs them a page at a time.
 //!
-//! The groups answer at different moments, so one round of answers can show a post in one group and
-//! nothing in another although nothing is lost. A part counts as lost only if it is missing in a
-//! round that began after a post was seen, because every group reserves before any group posts.
+//! The groups answer at different times, so one round of answers can show a post in one group and
+//! nothing in another although nothing is lost. A part counts as lost only if it is missing in a round
+//! that began after a post was seen, because every group reserves before any group posts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -135,7 +135,7 @@ impl Run {
         }
     }
 
-    /// Returns the numbers of a group's posted parts whose payments may be partial. It asks only the
+    /// Returns the numbers of a group's posted parts whose payments may be partial. It queries only the
     /// groups that the parts name, which for most payments are all that have transfers.
     async fn suspects(&self, group: u64, page: &[PaymentPart]) -> Result<Vec<u128>, Interrupted> {
         let mut asked = ByGroup::new();
@@ -159,7 +159,7 @@ impl Run {
             .collect())
     }
 
-    /// Asks each group for its parts of these payments.
+    /// Queries each group for its parts of these payments.
     async fn look_up(&self, asked: ByGroup<u128>) -> Result<BTreeMap<u128, Payment>, Interrupted> {
         let found: ByGroup<PaymentPart> = self
             .exchange
@@ -274,8 +274,8 @@ impl Run {
         })
     }
 
-    /// Reads the transfers of the parts that were just found abandoned. An intent has none if it
-    /// objects, or if a resolver has voided it meanwhile.
+    /// Reads the transfers of the parts that were just found abandoned. An intent has none if one of
+    /// its events has failed, or if a resolver has voided it meanwhile.
     async fn note_open_legs(
         &self,
         suspects: &mut BTreeMap<u128, Suspect>,

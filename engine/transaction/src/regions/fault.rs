@@ -113,8 +113,8 @@ pub(super) fn is_among(keys: &str, key: &str) -> bool {
     keys.split(", ").any(|known| known == key)
 }
 
-/// Says why a key is not allowed. A known key is in the wrong place: TOML gives every key to the
-/// last section above it, however many empty lines lie between them.
+/// Says why a key is not allowed. A known key is in the wrong section: TOML gives every key to the last
+/// section above it, however many empty lines lie between them.
 fn not_allowed(key: &str, known: &str) -> String {
     if known == KEYS_OF_SITE {
         format!("a [[site]] has no key `{}`", key.escape_debug())

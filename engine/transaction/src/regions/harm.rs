@@ -95,11 +95,11 @@ impl Regions {
         Ok(())
     }
 
-    /// Returns the first ledger of a former region whose keeper in this map is not its heir. The
-    /// ledgers of a region without an heir must have no keeper.
+    /// Returns the first ledger of a former region that this map does not assign to the same cluster or
+    /// its successor. If the map has neither, it must assign the region's ledgers to nobody.
     fn first_moved(&self, old: &Region, heir: Option<&Region>) -> Option<u32> {
         let keeper = |ledger| self.keeper_of(ledger).map(|place| self.all[place].cluster);
-        // The keeper changes only where a range begins or ends.
+        // A ledger's region changes only where a range begins or ends.
         let edges = (self.kept.iter()).flat_map(|&(from, to, _)| [from, to.saturating_add(1)]);
         old.ledgers.iter().find_map(|&(first, last)| {
             let inner = edges.clone().filter(|edge| (first..=last).contains(edge));

@@ -1,4 +1,4 @@
-//! The part of a map that says where the regions are, and which decision clusters each one asks.
+//! The part of a map that says where the regions are, and which decision clusters each one uses.
 
 use toml::de::DeValue;
 
@@ -35,8 +35,8 @@ impl Eq for Site {}
 pub struct Placement {
     /// The names of the sites at which the region's nodes are, or may be.
     pub sites: Vec<String>,
-    /// The names of the only decision clusters that the region asks, in its order. With `None` it
-    /// asks all of them, the nearest first.
+    /// The names of the only decision clusters that the region uses, in its order. With `None` it uses
+    /// all of them, the nearest first.
     pub deciders: Option<Vec<String>>,
 }
 
@@ -79,7 +79,7 @@ impl Regions {
         self.placements.get(&region.cluster).unwrap_or(&NONE)
     }
 
-    /// Returns the decision clusters that a region may ask, in its own order or in that of the map.
+    /// Returns the decision clusters that a region may use, in its own order or in that of the map.
     #[must_use]
     pub fn deciders_of(&self, region: &Region) -> Vec<&Region> {
         match &self.placement(region).deciders {

@@ -54,7 +54,7 @@ struct Coordinator {
     is_broken: bool,
     /// The groups that have answered in this step, one bit for each.
     heard: u8,
-    /// The gate's answer to the request to reserve.
+    /// The home group's answer to the request to reserve.
     at_gate: Record,
     /// The decider that the other local group has recorded.
     at_local: Option<u8>,
@@ -226,7 +226,7 @@ impl System {
             .count() as u8
     }
 
-    /// Returns whether each finished coordinator has told its client that the payment is made.
+    /// Returns whether each finished coordinator has reported to its client that the payment is made.
     pub(super) fn told(&self) -> impl Iterator<Item = bool> {
         let done = self
             .coordinators
@@ -305,7 +305,7 @@ impl System {
         }
     }
 
-    /// Returns the states after a resolver has asked a decider or the gate.
+    /// Returns the states after a resolver has queried a decider or the home group.
     pub(super) fn resolve(&self, scenario: &Scenario, next: &mut Vec<Self>) {
         for group in (0..5).filter(|group| self.at(*group).state == State::Open) {
             let decider = match scenario.fault {

@@ -12,7 +12,7 @@ use super::statuses;
 /// A chain with the statuses that it was answered.
 type Answered = (Vec<Transfer>, Vec<u32>);
 
-/// Returns a cluster, in which waiting events stand in line for every other seed.
+/// Returns a cluster, in which waiting events are queued for every other seed.
 fn cluster(groups: u64, dice: &Events, seed: u64) -> Cluster {
     let cluster = Cluster::new(groups, &dice.accounts());
     if seed.is_multiple_of(2) {

@@ -15,7 +15,8 @@ pub(crate) fn ledger_of(id: u128) -> u32 {
 pub(crate) struct Events {
     dice: ChaCha8Rng,
     accounts: u64,
-    /// One of this many events is odd. Calm requests succeed as a whole, and so pass the trial.
+    /// One of this many events is odd. Requests without such events succeed as a whole, in the combined
+    /// attempt.
     calm: u64,
     ids: u64,
     pendings: Vec<Transfer>,

@@ -32,7 +32,7 @@ fn voids_of_a_slow_request() -> usize {
     let mut expected = vec![S::Created.number(); 80];
     expected.push(S::ExceedsCredits.number());
     assert_eq!(statuses(&coordinator.finish(&mut bank)), expected);
-    // Group 0 has a record of the trial and of each chain, and the last chain's spent id.
+    // Group 0 has a record of the combined attempt and of each chain, and the last chain's spent id.
     bank.groups[0].audit().ids_spent.get() as usize - 43
 }
 
@@ -47,7 +47,7 @@ fn resolvers_leave_a_slow_request_alone() {
 fn a_resolver_spends_only_the_id_of_the_first_failed_event() {
     let fails = |id, ledger: u128, flags| pay(id, ledger + 3, ledger + 1, 1, flags);
     let passes = pay(1, 1_001, 1_002, 1, F::LINKED);
-    // Group 1 decides both chains, and both groups object with the same status.
+    // Group 1 decides both chains, and an event fails in each group with the same status.
     for chain in [
         vec![fails(2, 1_000, F::LINKED), fails(3, 2_000, F::NONE)],
         vec![passes, fails(2, 2_000, F::LINKED), fails(3, 1_000, F::NONE)],

@@ -23,7 +23,8 @@ fn funded() -> Cluster {
     bank
 }
 
-/// Begins an exchange that takes this amount from the customer, and asks the customer's group once.
+/// Begins an exchange that takes this amount from the customer, and sends one request to the customer's
+/// group.
 fn begin_exchange(bank: &mut Cluster, number: u64, amount: u128) -> Coordinator {
     let id = 100 * u128::from(number);
     let chain = [
@@ -52,7 +53,7 @@ fn exchanges_before_a_balancing_transfer() -> Option<u64> {
             assert_eq!(statuses(&open.finish(&mut bank)), [CREATED; 2]);
             return Some(number - 1);
         }
-        // The line is part of the snapshot.
+        // The wait queue is part of the snapshot.
         bank.restart(1);
         let next = begin_exchange(&mut bank, number, 1);
         assert_eq!(statuses(&open.finish(&mut bank)), [CREATED; 2]);
