@@ -547,7 +547,6 @@ fn a_newer_connection_of_a_peer_takes_the_place() {
     let mut world = World::new(1, 0);
     world.add(config(2, 2));
     let to = MemoryNetwork::address(2, 0);
-
     let mut dial = |incarnation| {
         let mut stream = world
             .network

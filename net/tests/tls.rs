@@ -235,7 +235,6 @@ fn a_client_takes_no_wrong_node() {
 #[test]
 fn a_certificate_allows_what_its_role_may() {
     let authorities = Authorities::new();
-
     let status = InspectHead {
         id: 1,
         topic: Topic::Status,

@@ -126,7 +126,6 @@ impl Scenario {
 
     fn add_nodes(&mut self, directive: &Directive) {
         let count = directive.numbers()[0];
-
         let kinds = [("voters", Kind::Voter), ("learners", Kind::Learner)];
         let members: Vec<(NodeId, Kind, Place)> = kinds
             .iter()

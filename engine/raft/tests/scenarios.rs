@@ -151,7 +151,6 @@ impl Scenario {
     fn found(&mut self, directive: &Directive) {
         self.setup = directive.clone();
         let count = directive.number("nodes").expect("nodes=n") as u32;
-
         let (learners, witnesses) = (directive.ids("learners"), directive.ids("witnesses"));
         let (sites, regions) = (directive.ids("sites"), directive.ids("regions"));
         let place = |id: u32| {
