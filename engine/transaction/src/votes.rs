@@ -1,15 +1,15 @@
 //! The votes that a payee's region sends straight to the decision cluster, on the
 //! [shortcut](crate::routes).
 //!
-//! 1. The coordinator asks the payee's region to reserve and to vote. At the same time it asks the
-//!    decision cluster to reserve, and to decide when the vote has come.
+//! 1. The coordinator requests that the payee's region reserve and vote. At the same time it requests
+//!    that the decision cluster reserve, and decide when the vote has come.
 //! 2. The payee's peering port turns its group's answer into a vote ([`cast`]).
 //! 3. The decision cluster's port holds the coordinator's request until then ([`BallotBox`]), and
 //!    passes it on as an ordinary post or void.
 //!
-//! A vote only tells the port what the payee's answer would have told the coordinator. No group knows
-//! of votes, and nothing about them is durable. Without a vote the attempt is voided, and the next one
-//! takes the long path.
+//! A vote only gives the port the information that the payee's answer would have given the coordinator.
+//! No group knows of votes, and nothing about them is durable. Without a vote the attempt is voided,
+//! and the next one takes the long path.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -24,7 +24,7 @@ use crate::mutants::{Mutant, is_planted};
 use crate::round::put;
 use crate::{Ask, address};
 
-/// The flag of a reservation's context that asks the payee's port for a vote.
+/// The flag of a reservation's context that requests a vote from the payee's port.
 pub(crate) const ASKS_FOR_VOTE: u16 = 1 << 15;
 /// The flags of a `Resolve` that is a vote, and of one that waits for a vote. Both have the voting
 /// group in `after`, which peering ports otherwise ignore.
@@ -41,18 +41,35 @@ const YES: u32 = 0;
 const OBJECTS: u32 = 1;
 const UNDECIDED: u32 = 2;
 
-/// A transaction's number and fingerprint, and the address of the group that votes on it.
-type Subject = (u128, u64, u64);
+/// The transaction that a vote is about, and the address of the group that votes on it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Subject {
+    number: u128,
+    fingerprint: u64,
+    voter: u64,
+}
 
-fn message((number, fingerprint, voter): Subject, action: u32, status: u32, flag: u8) -> Resolve {
+impl Subject {
+    const fn new(number: u128, fingerprint: u64, voter: u64) -> Self {
+        Self {
+            number,
+            fingerprint,
+            voter,
+        }
+    }
+}
+
+fn message(subject: Subject, action: u32, status: u32, flag: u8) -> Resolve {
     let message = Resolve {
-        number: number.into(),
-        after: voter.into(),
+        number: subject.number.into(),
+        after: subject.voter.into(),
         posts: action.into(),
         status: status.into(),
         ..Resolve::default()
     };
-    message.with_fingerprint(fingerprint).with_flags(flag)
+    message
+        .with_fingerprint(subject.fingerprint)
+        .with_flags(flag)
 }
 
 fn subject(message: &Resolve) -> Subject {
@@ -60,12 +77,13 @@ fn subject(message: &Resolve) -> Subject {
         .reserved
         .first_chunk()
         .map_or(0, |bytes| u64::from_le_bytes(*bytes));
-    (message.number.get(), fingerprint, message.after.get())
+    Subject::new(message.number.get(), fingerprint, message.after.get())
 }
 
 /// Returns the coordinator's request to decide by a vote. It has the form of a void, which is also what
 /// a port of an older version makes of it.
-pub(crate) fn awaiting(subject: Subject) -> Resolve {
+pub(crate) fn awaiting(number: u128, fingerprint: u64, voter: u64) -> Resolve {
+    let subject = Subject::new(number, fingerprint, voter);
     message(subject, 0, RESTARTED, AWAITS_VOTE)
 }
 
@@ -82,8 +100,8 @@ pub fn awaits_votes(operation: u8, body: &[u8]) -> bool {
     flagged(operation, body, AWAITS_VOTE).is_some()
 }
 
-/// Returns the votes that a request to the group `voter` asks for, given the port's reply to it. They go
-/// to every peering port of the deciders, and get no answer.
+/// Returns the votes that a request to the group `voter` calls for, given the port's reply to it. They
+/// go to every peering port of the deciders, and get no answer.
 #[must_use]
 pub fn cast(voter: u64, operation: u8, body: &[u8], reply: &[u8]) -> Vec<Ask> {
     let asked = (operation == operation::RESERVE).then(|| reserves(body));
@@ -92,7 +110,7 @@ pub fn cast(voter: u64, operation: u8, body: &[u8], reply: &[u8]) -> Vec<Ask> {
     for ((head, _), answer) in asked.flatten().into_iter().flatten().zip(answers) {
         let context = head.context();
         if context.has(ASKS_FOR_VOTE) {
-            let subject = (head.number.get(), context.fingerprint.get(), voter);
+            let subject = Subject::new(head.number.get(), context.fingerprint.get(), voter);
             let vote = message(subject, TELL, status_of(head, answer), IS_VOTE);
             let question = Question {
                 part: 0,
@@ -233,14 +251,14 @@ impl<T> Held<T> {
     fn settle(&mut self, voters: &BTreeMap<u32, Voter>, now: u64) -> bool {
         while let Some(element) = self.elements.get_mut(self.settled) {
             let subject = subject(element);
-            let voter = voters.get(&address::cluster(subject.2));
+            let voter = voters.get(&address::cluster(subject.voter));
             let status = voter
                 .and_then(|voter| voter.statuses.get(&subject))
                 .copied();
             let is_assumed = now >= self.until && is_planted(Mutant::MissingVoteIsYes);
             *element = match status.or(is_assumed.then_some(YES)) {
                 Some(YES) => message(subject, 1, 0, 0),
-                Some(OBJECTS) => message((subject.0, 0, 0), 0, CONCEALED, 0),
+                Some(OBJECTS) => message(Subject::new(subject.number, 0, 0), 0, CONCEALED, 0),
                 Some(_) => return true,
                 None => return now >= self.until,
             };

@@ -1,4 +1,4 @@
-//! A bank of three regions in memory, whose clusters can lose the end of their history.
+//! A bank of three regions in memory, whose clusters can lose the end of their log.
 
 use std::collections::BTreeMap;
 
@@ -19,6 +19,7 @@ use transaction::sequence::Sequence;
 use transaction::{Ask, address, decisions, numbers};
 use zerocopy::{FromBytes, Immutable, IntoBytes};
 
+use crate::bank::transfer_statuses;
 use crate::world::transfer;
 
 /// The index of the decision cluster. The regions have the indexes below it.
@@ -34,11 +35,12 @@ pub(crate) const OWED_BY: u128 = 20;
 pub(crate) type Place = (usize, u64);
 
 /// Returns the id of one of a group's accounts.
-pub(crate) fn account((_, group): Place, kind: u128) -> u128 {
+pub(crate) fn account(group: u64, kind: u128) -> u128 {
     100 * u128::from(group) + kind
 }
 
-pub(crate) fn ledger_of((region, group): Place) -> u32 {
+pub(crate) fn ledger_of(place: Place) -> u32 {
+    let (region, group) = place;
     1000 * (region as u32 + 1) + group as u32
 }
 
@@ -48,7 +50,7 @@ struct Cluster {
     groups: u64,
 }
 
-/// A client's chain, with the place of each transfer. The first is in the client's region.
+/// A client's chain, with the location of each transfer. The first is in the client's region.
 pub(crate) type Payment = Vec<(Place, Transfer)>;
 
 pub(crate) struct Clusters {
@@ -70,7 +72,7 @@ fn map_of(clusters: &[Cluster]) -> Regions {
             text += "decides = true\n";
             continue;
         }
-        let ids = |kind| Vec::from_iter((0..groups).map(|group| account((at, group), kind)));
+        let ids = |kind| Vec::from_iter((0..groups).map(|group| account(group, kind)));
         let table = |kind: u128| {
             let others = (0..DECIDER).filter(|other| *other != at);
             let lists = others.map(|other| format!("r{other} = {:?}", ids(kind + other as u128)));
@@ -115,7 +117,7 @@ impl Bank {
             let debts = (0..3).flat_map(|other| [OWED_TO + other, OWED_BY + other]);
             let kinds = debts.chain([CUSTOMER, FEES, SUSPENSE]);
             let accounts =
-                kinds.map(|kind| Account::new(account(place, kind), ledger_of(place), 1));
+                kinds.map(|kind| Account::new(account(place.1, kind), ledger_of(place), 1));
             bank.call::<u8>(
                 place,
                 operation::CREATE_ACCOUNTS,
@@ -143,17 +145,18 @@ impl Bank {
             .collect()
     }
 
-    pub(crate) fn address(&self, (region, group): Place) -> u64 {
+    pub(crate) fn address(&self, place: Place) -> u64 {
+        let (region, group) = place;
         address::of(self.map.all[region].cluster, group)
     }
 
-    /// Returns the length of a cluster's history, to which it can be restored.
+    /// Returns the length of a cluster's log, to which it can be restored.
     pub(crate) fn moment(&self, at: usize) -> usize {
         let places = self.places();
         self.log.iter().filter(|one| places[one.1].0 == at).count()
     }
 
-    /// Restores a cluster to a moment, under a new number or under its own.
+    /// Restores a cluster to this length of its log, under a new number or under its own.
     pub(crate) fn restore(&mut self, at: usize, moment: usize, is_renumbered: bool) {
         let places = self.places();
         for group in (0..places.len()).filter(|group| places[*group].0 == at) {
@@ -194,8 +197,8 @@ impl Bank {
         self.ask_across(&map, &map.all[from], ask)
     }
 
-    /// Returns a chain in which a customer pays one customer at each of the other places, or a fee
-    /// if that place is in the customer's own region.
+    /// Returns a chain in which a customer pays one customer at each of the other locations, or a fee
+    /// if that location is in the customer's own region.
     pub(crate) fn payment(&mut self, home: Place, others: &[Place], amount: u128) -> Payment {
         let mut legs = Vec::new();
         for &other in others {
@@ -209,7 +212,7 @@ impl Bank {
         let last = self.ids + legs.len() as u128;
         let event = |(place, debit, credit): (Place, u128, u128)| {
             self.ids += 1;
-            let sides = (account(place, debit), account(place, credit));
+            let sides = (account(place.1, debit), account(place.1, credit));
             let mut event = transfer(self.ids, sides, amount, ledger_of(place));
             event.flags.set(if self.ids == last {
                 0
@@ -243,7 +246,8 @@ impl Bank {
         )
     }
 
-    /// Runs one round of a coordinator, or sends its news if it has ended. Returns true after the news.
+    /// Runs one round of a coordinator, or sends its notifications if it has ended. Returns true after
+    /// the notifications.
     pub(crate) fn advance(&mut self, home: usize, carrier: &mut Sequence) -> bool {
         let asks = carrier.asks();
         if asks.is_empty() {
@@ -265,11 +269,7 @@ impl Bank {
             (0..50).any(|_| self.advance(payment[0].0.0, &mut carrier)),
             "it ends"
         );
-        let results = carrier.results().remove(0);
-        results
-            .iter()
-            .filter_map(|one| one.transfer_status())
-            .collect()
+        transfer_statuses(&carrier.results()[0])
     }
 
     /// Lets all open payments grow old, and runs one round of every group's resolver.
@@ -346,7 +346,7 @@ impl Bank {
     pub(crate) fn balance(&mut self, region: usize, kind: u128) -> i128 {
         let groups = self.map.all[region].groups;
         let balance = |group| {
-            let id = account((region, group), kind).to_le_bytes();
+            let id = account(group, kind).to_le_bytes();
             let found = self.call::<Account>((region, group), operation::LOOKUP_ACCOUNTS, &id)[0];
             found.credits_posted.get() as i128 - found.debits_posted.get() as i128
         };

@@ -1,4 +1,4 @@
-//! Lends the credentials to a server that drives rustls on its own connections, such as an
+//! Provides the credentials to a server that drives rustls on its own connections, such as an
 //! HTTP server. Its clients are verified, counted and distrusted as those of every other port.
 
 use std::io;

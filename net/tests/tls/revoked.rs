@@ -64,14 +64,7 @@ fn a_node_that_is_revoked_loses_its_peers() {
     let shown = files
         .each_ref()
         .map(|files| Arc::new(Credentials::new(files).expect("good files")));
-    let mut nodes = Nodes::start_as(
-        2,
-        |_| (),
-        |node, transport| secured(transport, &shown[node as usize - 1], false),
-    );
-    nodes.until("they are connected", |nodes| {
-        nodes.peer(0, 2).is_some() && nodes.peer(1, 1).is_some()
-    });
+    let mut nodes = connected_nodes(&shown);
     let list = format!("node/2 {}", shown[1].certificate().serial);
     let revoked = shown[0].exchange(&with_list(&files[0], &list), 0);
     revoked.expect("a good list");
@@ -101,11 +94,7 @@ fn the_certificate_of_a_removed_node_cannot_be_used_as_a_client() {
     serve_on(nodes, |_| {
         let open = of_removed.receive(PATIENCE).map(drop);
         for refused in [open, connect(&removed).map(drop)] {
-            let unknown = SessionError::ToldOff(Refusal::UnknownNode(7));
-            assert!(
-                matches!(refused, Err(ClientError::Session(told)) if told == unknown),
-                "{refused:?}"
-            );
+            assert_eq!(refused.map_err(refusal_of), Err(Refusal::UnknownNode(7)));
         }
         ask(&mut of_other, WRITES, bulk(1, 10)).expect("others go on");
     });

@@ -31,7 +31,8 @@ impl CommitAttempt {
         }
     }
 
-    /// Returns the step after the gate was asked to delegate, or `None` to ask it again.
+    /// Returns the step after the request to the home group to delegate, or `None` to repeat the
+    /// request.
     pub(super) fn after_delegating(&mut self) -> Option<Step> {
         self.parts[self.gate].answer?;
         if !self.parts[self.gate].is_reserved() {
@@ -51,8 +52,8 @@ impl CommitAttempt {
 
     /// Returns the request that lets the decider decide as soon as the payee has voted.
     pub(super) fn decision_by_vote(&self) -> Option<Question> {
-        let subject = (self.number, self.order?.fingerprint, self.payee()?);
-        Some(self.resolving(self.decider, &votes::awaiting(subject)))
+        let resolve = votes::awaiting(self.number, self.order?.fingerprint, self.payee()?);
+        Some(self.resolving(self.decider, &resolve))
     }
 
     /// Returns the step that applies the decision, if the shortcut has brought one.
