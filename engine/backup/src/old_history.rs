@@ -189,10 +189,8 @@ impl PartReader {
     }
 
     /// Returns the names and the first bytes of a block's copies, in ascending order.
-    async fn copies(
-        &self,
-        (group, file, part): BlockId,
-    ) -> Result<Vec<(String, Bytes)>, ObjectError> {
+    async fn copies(&self, block: BlockId) -> Result<Vec<(String, Bytes)>, ObjectError> {
+        let (group, file, part) = block;
         let start = async |copy| {
             let name = name::history_block(group, file, part, copy);
             match self.store.read_range(&name, 0..HEAD_BYTES_MAX as u64).await {
@@ -242,10 +240,11 @@ impl PartReader {
 
     async fn read_object(
         &self,
-        (name, start, key): &Header,
+        header: &Header,
         offset: u64,
         bytes: usize,
     ) -> Result<Vec<u8>, ObjectError> {
+        let (name, start, key) = header;
         let damaged = |error| ObjectError::damaged(name, error);
 
         let mut decoder = Decoder::new(start, key.as_ref(), false).map_err(damaged)?;

@@ -355,7 +355,7 @@ impl<M: Machine> Replay<M> {
         while let Some((segment, file)) = downloads.next_result().await {
             // The pause lets the runner start the next download.
             store.pause(0).await;
-            let is_cut = self.apply_segment(files, (segment, file?), route).await?;
+            let is_cut = self.apply_segment(files, segment, file?, route).await?;
             if !std::mem::take(&mut is_resumed) {
                 files.report(segment.bytes);
             }
@@ -381,7 +381,8 @@ impl<M: Machine> Replay<M> {
     async fn apply_segment(
         &mut self,
         files: &mut Files<'_>,
-        (segment, file): (Segment, Vec<u8>),
+        segment: Segment,
+        file: Vec<u8>,
         route: &GroupRoute,
     ) -> Result<bool, ReplayError> {
         let damaged = |cause: String| ObjectError::damaged(&segment.object(), cause);

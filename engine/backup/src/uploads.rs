@@ -192,8 +192,9 @@ async fn store_files(
         let mut hashes = block_hashes(files, name, id).await?.into_iter();
         blocks.extend(parts(0, id.length, BLOCK_BYTES).map(|part| (name, part, hashes.next())));
     }
-    let blocks =
-        (blocks.into_iter()).map(|(name, part, hash)| store_block(store, files, name, part, hash));
+    let blocks = (blocks.into_iter()).map(|(name, (offset, length), hash)| {
+        store_block(store, files, name, offset, length, hash)
+    });
     let mut blocks = InOrder::new(blocks, BLOCKS_AT_ONCE);
     for &(name, id) in lacking {
         let (mut file, mut hasher) = (File::default(), Xxh3::new());
@@ -223,8 +224,8 @@ async fn block_hashes(files: &Files, name: Name, id: FileId) -> Result<Vec<u128>
         return Ok(vec![id.hash]);
     }
     let (mut hashes, mut whole) = (Vec::new(), Xxh3::new());
-    for part in parts(0, id.length, BLOCK_BYTES) {
-        let bytes = read_block(files, name, part).await?;
+    for (offset, length) in parts(0, id.length, BLOCK_BYTES) {
+        let bytes = read_block(files, name, offset, length).await?;
         whole.update(&bytes);
         hashes.push(xxh3_128(&bytes));
     }
@@ -236,7 +237,8 @@ async fn block_hashes(files: &Files, name: Name, id: FileId) -> Result<Vec<u128>
 async fn read_block(
     files: &Files,
     name: Name,
-    (offset, length): (u64, usize),
+    offset: u64,
+    length: usize,
 ) -> Result<Vec<u8>, UploadError> {
     let pieces = parts(offset, offset + length as u64, PIECE_BYTES_MAX);
     let pieces = pieces.map(|(offset, length)| files.ask((name, offset, length)));
@@ -254,10 +256,11 @@ async fn store_block(
     store: &Store,
     files: &Files,
     name: Name,
-    (offset, length): (u64, usize),
+    offset: u64,
+    length: usize,
     hash: Option<u128>,
 ) -> Result<(Block, Vec<u8>), UploadError> {
-    let bytes = read_block(files, name, (offset, length)).await?;
+    let bytes = read_block(files, name, offset, length).await?;
     if hash.is_some_and(|hash| hash != xxh3_128(&bytes)) {
         return Err(UploadError::File(name));
     }

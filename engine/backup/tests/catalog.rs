@@ -5,10 +5,7 @@ use std::collections::BTreeSet;
 use backup::catalog::{self, RouteError};
 use backup::error::ObjectError;
 use backup::name::{self, StateName};
-use backup::runner::Runner;
 use cold::jobs::publish::Change;
-use cold::key::FileKeeper;
-use cold::store::memory::Memory;
 use cold::store::{ObjectStore, Task};
 
 use crate::history::{DAY, HOUR, History, SECOND, START};
@@ -168,9 +165,9 @@ fn without_a_manifest_merged_segments_are_preferred_and_stray_or_damaged_ones_av
     let (mut history, _) = six_hours();
     let parts = history.route(None).unwrap().groups.remove(1).segments;
     history.lose_manifest(1);
-    let merged = history.upload(1, (1, 3), 0x123);
+    let merged = history.upload(1, 1, 3, 0x123);
     // No segment begins after this one.
-    history.upload(1, (5, 9), 0);
+    history.upload(1, 5, 9, 0);
     let log = |history: &mut History| history.route(None).unwrap().groups.remove(1).segments;
     assert_eq!(log(&mut history)[..3], [merged, parts[3], parts[4]]);
     let flip = |object: &mut Vec<u8>| object[30] ^= 1;
@@ -184,24 +181,16 @@ fn without_a_manifest_merged_segments_are_preferred_and_stray_or_damaged_ones_av
 
 #[test]
 fn missing_and_wrong_keys_are_told_from_damage() {
-    let keeper = |name: &str, digits: &str| {
-        Box::new(FileKeeper::parse(&format!("{name} {}", digits.repeat(32))).unwrap())
-    };
-    let memory = Memory::new().with_keeper(keeper("first", "ab"));
-    let mut history = History::on(Runner::new(memory, true), 1);
+    let mut history = History::encrypted("first");
     history.step(HOUR);
-    let give = |history: &mut History, name, digits| {
-        let memory = std::mem::take(history.runner.objects());
-        *history.runner.objects() = memory.with_keeper(keeper(name, digits));
-    };
-    give(&mut history, "second", "cd");
+    history.set_key("second", "cd");
     history.step(HOUR);
     for (name, digits, expected) in [
         ("first", "ab", Some(hour(1))),
         ("first", "ee", None),
         ("third", "ab", None),
     ] {
-        give(&mut history, name, digits);
+        history.set_key(name, digits);
         let refusal = history.route(None).unwrap_err();
         assert!(matches!(refusal, RouteError::Keys { .. }), "{refusal}");
         assert_eq!(refusal.nearest(), expected);

@@ -5,12 +5,13 @@ use ledger::Ledger;
 use ledger::account::Account;
 use ledger::instruction::operation as op;
 use ledger::limits::Limits;
-use raft::ids::Index;
-use raft::state_machine::{Asker, Command, StateMachine};
+use raft::state_machine::{Asker, StateMachine};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 use shard::sessions::{Once, REGISTER, Sessions, number};
 use zerocopy::IntoBytes;
+
+use crate::commands::command;
 
 const ONCE: &[Once] = &[Once {
     operation: 250,
@@ -52,18 +53,12 @@ fn an_entry_begins_where_it_was_predicted_and_a_repeated_request_nowhere() {
             };
             // The leaders' clocks go back and forth.
             let time = 1_000 * index + u64::from(below(5_000));
-            let (index, payload) = (Index(index), &payload[..]);
-            let command = Command {
-                index,
-                time,
-                operation,
-                payload,
-            };
+            let command = command(index, time, operation, &payload);
             let predicted = first_timestamp(&machine, asker, command);
             machine.apply_for(asker, command, &mut Vec::new());
             let created = machine.inner().account(account.id.get());
             let first = created.map_or(0, |account| account.timestamp.get());
-            assert_eq!(predicted, first, "seed {seed}, entry {index:?}");
+            assert_eq!(predicted, first, "seed {seed}, entry {index}");
             executed += usize::from(operation >= 250 && first > 0);
             skipped += usize::from(operation >= 250 && first == 0);
         }

@@ -10,6 +10,7 @@ use backup::runner::{Runner, Store};
 use backup::state::{Block, File, State};
 use cold::jobs::publish::{Change, Publish};
 use cold::jobs::upload::Upload;
+use cold::key::FileKeeper;
 use cold::manifest::{Manifest, Retention, Stored};
 use cold::name::{ContentHash, Segment};
 use cold::store::memory::Memory;
@@ -21,6 +22,32 @@ pub(crate) const DAY: u64 = 24 * HOUR;
 
 /// A midnight that is also the start of a 30-day interval.
 pub(crate) const START: u64 = 700 * 30 * DAY;
+
+/// Returns the sealed segment with these consecutive entries, and its file.
+pub(crate) fn seal(cluster: u128, group: u64, entries: &[Entry<'_>]) -> (Segment, Vec<u8>) {
+    let (first, last) = (entries[0].index, entries[entries.len() - 1].index);
+    let mut writer = SegmentWriter::new(SegmentSpec::new(cluster, group), first).unwrap();
+    let mut file = Vec::new();
+    for entry in entries {
+        while writer.append(entry, 1 << 16, &mut file).unwrap() == Taken::Part {}
+    }
+    while !writer.finish(1 << 16, &mut file).unwrap() {}
+    let segment = Segment {
+        group,
+        first,
+        last,
+        bytes: file.len() as u64,
+        hash: ContentHash::of(&file),
+        copy: 0,
+    };
+    (segment, file)
+}
+
+/// Returns the store with a key provider that has one key, which repeats these two hex digits.
+pub(crate) fn with_key(memory: Memory, name: &str, digits: &str) -> Memory {
+    let keys = FileKeeper::parse(&format!("{name} {}", digits.repeat(32))).unwrap();
+    memory.with_keeper(Box::new(keys))
+}
 
 pub(crate) struct History {
     pub(crate) runner: Runner<Memory>,
@@ -44,6 +71,17 @@ impl History {
             last: vec![0; groups as usize],
             manifests: (0..groups).map(Manifest::empty).collect(),
         }
+    }
+
+    /// Creates a cluster of one group, which encrypts its objects with a key that has this name.
+    pub(crate) fn encrypted(key: &str) -> Self {
+        Self::on(Runner::new(with_key(Memory::new(), key, "ab"), true), 1)
+    }
+
+    /// Replaces the key; see [`with_key`].
+    pub(crate) fn set_key(&mut self, name: &str, digits: &str) {
+        let memory = std::mem::take(self.runner.objects());
+        *self.runner.objects() = with_key(memory, name, digits);
     }
 
     pub(crate) fn run<T>(&mut self, procedure: impl AsyncFnOnce(&Store) -> T) -> T {
@@ -74,38 +112,37 @@ impl History {
     pub(crate) fn log(&mut self, group: u64) -> Segment {
         self.last[group as usize] += 1;
         let index = self.last[group as usize];
-        let (segment, retention) = (self.upload(group, (index, index), 0), Retention::Keep);
-        self.change(group, Change::Put(Stored { segment, retention }));
+        let segment = self.upload(group, index, index, 0);
+        self.publish(segment);
         segment
     }
 
     /// Stores a segment that the manifest does not reference.
-    pub(crate) fn upload(&mut self, group: u64, (first, last): (u64, u64), copy: u64) -> Segment {
-        let mut writer = SegmentWriter::new(SegmentSpec::new(0, group), first).unwrap();
-        let mut file = Vec::new();
-        for index in first..=last {
-            let entry = Entry {
-                index,
-                term: 1,
-                time: self.wall,
-                head: &[],
-                payload: &[],
-                payload_crc: 0,
-            };
-            while writer.append(&entry, 1 << 16, &mut file).unwrap() == Taken::Part {}
-        }
-        while !writer.finish(1 << 16, &mut file).unwrap() {}
-        let segment = Segment {
-            group,
-            first,
-            last,
-            bytes: file.len() as u64,
-            hash: ContentHash::of(&file),
-            copy,
+    pub(crate) fn upload(&mut self, group: u64, first: u64, last: u64, copy: u64) -> Segment {
+        let entry = |index| Entry {
+            index,
+            term: 1,
+            time: self.wall,
+            head: &[],
+            payload: &[],
+            payload_crc: 0,
         };
+        let entries = Vec::from_iter((first..=last).map(entry));
+        let (segment, file) = seal(0, group, &entries);
+        self.store_segment(Segment { copy, ..segment }, file)
+    }
+
+    /// Uploads the file of a segment, and returns the segment.
+    pub(crate) fn store_segment(&mut self, segment: Segment, file: Vec<u8>) -> Segment {
         let job = Upload::new(segment, Arc::new(file), self.store.is_encrypted(), None);
         self.run(async |store| store.run(job).await).unwrap();
         segment
+    }
+
+    /// Adds a stored segment to its group's manifest.
+    pub(crate) fn publish(&mut self, segment: Segment) {
+        let retention = Retention::Keep;
+        self.change(segment.group, Change::Put(Stored { segment, retention }));
     }
 
     /// Deletes all edits of a group's manifest.

@@ -6,6 +6,8 @@
 )]
 
 mod catalog;
+#[path = "../../ledger/tests/commands.rs"]
+mod commands;
 mod cut;
 mod history;
 mod maker;

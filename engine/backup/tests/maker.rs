@@ -33,7 +33,8 @@ fn running(groups: u64) -> Cluster {
 }
 
 /// Returns whether a restore of the moment contains the entry with this index and timestamp.
-fn contains(moment: &StoredMoment, group: usize, (index, time): (u64, u64)) -> bool {
+fn contains(moment: &StoredMoment, group: usize, entry: (u64, u64)) -> bool {
+    let (index, time) = entry;
     index <= moment.marks().nth(group).unwrap().index && time <= moment.time()
 }
 

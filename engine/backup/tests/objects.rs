@@ -6,17 +6,15 @@ use backup::moment::{Mark, Moment, StoredMoment};
 use backup::name::{self, HOUR_NS, Owner, StateName};
 use backup::runner::{InOrder, Runner, Store};
 use backup::state::{self, Block, State, StoredState};
-use cold::key::FileKeeper;
 use cold::name::ContentHash;
 use cold::store::memory::{Faults, Memory};
 use proptest::prelude::*;
 
-use crate::history::History;
+use crate::history::{History, with_key};
 use crate::simulated_time::{EPOCH, finish};
 
 fn encrypted() -> Runner<Memory> {
-    let keeper = FileKeeper::parse(&format!("first {}", "ab".repeat(32))).unwrap();
-    Runner::new(Memory::new().with_keeper(Box::new(keeper)), true)
+    Runner::new(with_key(Memory::new(), "first", "ab"), true)
 }
 
 fn moment(time: u64) -> Moment {

@@ -184,8 +184,9 @@ impl Aged {
     fn restore(
         &mut self,
         disk: &MemoryStore,
-        (copies, accepts_loss): (bool, bool),
+        mode: (bool, bool),
     ) -> Result<(RestoredGroup, Vec<Finding>), ReplayError> {
+        let (copies, accepts_loss) = mode;
         let (route, mut archive) = (self.route(), disk.archive());
         self.history().run(async |store| {
             let files = Files::new(store, &mut archive, &|_| {});

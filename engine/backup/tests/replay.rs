@@ -1,7 +1,5 @@
 //! Replays of a real ledger's log, compared with the states that the ledger went through.
 
-use std::sync::Arc;
-
 use backup::catalog::{self, Route};
 use backup::founding::found;
 use backup::moment::{Mark, Moment};
@@ -9,10 +7,6 @@ use backup::name::Owner;
 use backup::replay::{FIRST_ENTRY, Files, Replay, ReplayError, RestoredGroup, replay};
 use backup::standby::route_onward;
 use backup::state::{Block, File, State};
-use cold::jobs::publish::Change;
-use cold::jobs::upload::Upload;
-use cold::manifest::{Retention, Stored};
-use cold::name::{ContentHash, Segment};
 use cold::store::memory::Memory;
 use ledger::Ledger;
 use ledger::account::Account;
@@ -21,8 +15,8 @@ use ledger::limits::Limits;
 use ledger::transfer::Transfer;
 use raft::ids::{Index, NodeId};
 use raft::membership::Membership;
-use raft::state_machine::{Command, StateMachine};
-use sealed::{Entry, SegmentSpec, SegmentWriter, Taken};
+use raft::state_machine::StateMachine;
+use sealed::Entry;
 use shard::group::entry::{EntryHead, EntryKind};
 use shard::group::hard_state::HardStateRecord;
 use shard::group::manifest::FileId;
@@ -33,7 +27,8 @@ use wal::archive::FileKind;
 use wal::archive::memory::MemoryStore;
 use zerocopy::IntoBytes;
 
-use crate::history::{History, SECOND};
+use crate::commands::{attach_due, command, take_snapshot};
+use crate::history::{History, SECOND, seal};
 
 /// The transfers of one entry, and the rows of a chapter.
 const BATCH: u64 = 10;
@@ -146,24 +141,10 @@ impl Cluster {
         (head.operation, head.client) = (operation, 9.into());
         self.machine.raise(self.level);
         if kind == EntryKind::Command {
-            let (index, payload) = (Index(index), plain);
-            let command = Command {
-                index,
-                time,
-                operation,
-                payload,
-            };
+            let command = command(index, time, operation, plain);
             (self.machine).apply_for(head.asker(), command, &mut Vec::new());
         }
-        while let Some(number) = self.machine.due_chapter() {
-            let mut chapter = Vec::new();
-            while !self.machine.next_chapter_piece(1 << 16, &mut chapter) {}
-            (self
-                .machine
-                .attach_chapter(number, Arc::new(chapter.clone())))
-            .unwrap();
-            self.chapters.push(chapter);
-        }
+        self.chapters.extend(attach_due(&mut self.machine, 1 << 16));
         let packed = pack(plain, 0);
         assert_eq!(packed.is_some(), operation == op::CREATE_TRANSFERS);
         let head = if packed.is_some() {
@@ -173,44 +154,22 @@ impl Cluster {
         };
         let payload = packed.as_deref().unwrap_or(plain);
         let (head, payload_crc) = (head.as_bytes(), crc32fast::hash(payload));
-        self.store(&Entry {
+        let entry = Entry {
             index,
             term: 7 << 40,
             time,
             head,
             payload,
             payload_crc,
-        });
-    }
-
-    fn store(&mut self, entry: &Entry<'_>) {
-        let mut writer = SegmentWriter::new(SegmentSpec::new(0, 0), entry.index).unwrap();
-        let mut file = Vec::new();
-        while writer.append(entry, 1 << 16, &mut file).unwrap() == Taken::Part {}
-        while !writer.finish(1 << 16, &mut file).unwrap() {}
-        let segment = Segment {
-            group: 0,
-            first: entry.index,
-            last: entry.index,
-            bytes: file.len() as u64,
-            hash: ContentHash::of(&file),
-            copy: 0,
         };
-        let job = Upload::new(
-            segment,
-            Arc::new(file),
-            self.history.store.is_encrypted(),
-            None,
-        );
-        (self.history.run(async |store| store.run(job).await)).unwrap();
-        let retention = Retention::Keep;
-        (self.history).change(0, Change::Put(Stored { segment, retention }));
+        let (segment, file) = seal(0, 0, &[entry]);
+        self.history.store_segment(segment, file);
+        self.history.publish(segment);
     }
 
     pub(crate) fn state(&mut self) {
-        let (mut state, mut snapshot) = (State::default(), Vec::new());
-        assert!(self.machine.begin_snapshot());
-        while !self.machine.next_snapshot_piece(1 << 16, &mut snapshot) {}
+        let snapshot = take_snapshot(&mut self.machine, 1 << 16);
+        let mut state = State::default();
         (state.index, state.time) = (self.history.last[0], self.machine.time());
         state.digest = self.machine.digest();
         state.first_chapter = self.machine.old_history().unwrap().first_chapter();

@@ -6,11 +6,9 @@ use backup::catalog::RouteError;
 use backup::error::ObjectError;
 use backup::name::{self, Owner, StateName};
 use backup::retention::{thin_group, thin_moments};
-use backup::runner::{Procedure, Runner};
+use backup::runner::Procedure;
 use backup::state::{self, Block, State};
-use cold::key::FileKeeper;
 use cold::offload::Policy;
-use cold::store::memory::Memory;
 use cold::store::{Outcome, Task};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
@@ -126,12 +124,9 @@ fn nothing_ages_beyond_the_newest_moment() {
 
 #[test]
 fn nothing_expires_and_little_is_read_while_the_horizon_cannot_be_decrypted() {
-    let keeper = |text: String| Box::new(FileKeeper::parse(&text).unwrap());
-    let memory = Memory::new().with_keeper(keeper(format!("old {}", "ab".repeat(32))));
-    let mut history = History::on(Runner::new(memory, true), 1);
+    let mut history = History::encrypted("old");
     history.states_every(1, 40);
-    let memory = std::mem::take(history.runner.objects());
-    *history.runner.objects() = memory.with_keeper(keeper(format!("new {}", "cd".repeat(32))));
+    history.set_key("new", "cd");
     let (policy, before) = (
         Policy::Expire(30 * 3_600),
         history.runner.objects().tasks_done("list"),

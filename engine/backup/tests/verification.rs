@@ -2,23 +2,18 @@
 
 use backup::error::ObjectError;
 use backup::identity::IDENTITY;
-use backup::runner::Runner;
 use backup::verification::Verification;
 use backup::{name, old_history};
-use cold::key::FileKeeper;
 use cold::kinds::{Check, Kind, TABLE};
 use cold::offload::Policy;
 use cold::rewrap;
-use cold::store::memory::Memory;
 use cold::store::{ObjectStore, Task};
 
 use crate::history::{HOUR, History};
 
 /// Returns an encrypted backup with two segments, two moments, two states and three blocks.
 fn encrypted() -> History {
-    let keeper = FileKeeper::parse(&format!("first {}", "ab".repeat(32))).unwrap();
-    let runner = Runner::new(Memory::new().with_keeper(Box::new(keeper)), true);
-    let mut history = History::on(runner, 1);
+    let mut history = History::encrypted("first");
     for _ in 0..2 {
         history.step(HOUR);
         history.state(0);
@@ -44,9 +39,7 @@ fn damage_to_any_object_is_found_with_and_without_keys() {
         let mut history = encrypted();
         history.damage(&name);
         assert_eq!(verify(&mut history, true).unwrap().1, [name.as_str()]);
-        let other = FileKeeper::parse(&format!("other {}", "cd".repeat(32))).unwrap();
-        let memory = std::mem::take(history.runner.objects());
-        *history.runner.objects() = memory.with_keeper(Box::new(other));
+        history.set_key("other", "cd");
         assert!(verify(&mut history, true).unwrap_err().is_of_keys());
         assert_eq!(verify(&mut history, false), Ok(([2, 2, 3], vec![name])));
     }

@@ -595,8 +595,9 @@ impl HeldCommands for Ledger {
             }
             _ => None,
         };
-        if let Some(first) = first {
-            self.books.hold_write(first, self.times(command.time).first);
+        if let Some((id, account)) = first {
+            self.books
+                .hold_write(id, account, self.times(command.time).first);
         }
     }
 }

@@ -18,6 +18,9 @@
 //! on top.
 
 pub mod chapter;
+#[cfg(test)]
+#[path = "../tests/commands.rs"]
+mod commands;
 mod execute;
 pub mod instruction;
 pub mod ledger;

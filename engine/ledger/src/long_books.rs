@@ -4,14 +4,14 @@
 
 use std::sync::Arc;
 
-use raft::ids::Index;
-use raft::state_machine::{Command, StateMachine};
+use raft::state_machine::StateMachine;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use crate::chapter::chapter_order::Shape;
 use crate::chapter::packed_rows::PackedRows;
 use crate::chapter::{CHAPTER_VERSION, Footer, MAGIC, Section};
-use crate::instruction::operation;
+use crate::commands::{attach_due, command, execute, query, take_snapshot};
+use crate::instruction::operation as op;
 use crate::ledger::Ledger;
 use crate::operations::records::*;
 use crate::persist::snapshot::{self, End, FrameHead, Head, HorizonFrame, frame_checksum};
@@ -38,13 +38,6 @@ fn raised() -> Ledger {
     let mut ledger = new();
     ledger.raise(LONG_BOOKS_LEVEL);
     ledger
-}
-
-fn snapshot(ledger: &mut Ledger) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    assert!(ledger.begin_snapshot());
-    while !ledger.next_snapshot_piece(1 << 20, &mut bytes) {}
-    bytes
 }
 
 /// Restores a ledger from a snapshot and the chapters from the number `first` on.
@@ -92,14 +85,10 @@ fn old_chapters(mut shape: Shape, rows: u64) -> (Vec<Arc<Vec<u8>>>, U128) {
 }
 
 /// Returns the snapshot of an empty ledger, patched so that it refers to the stub chapters.
-fn old_snapshot(
-    rows: u64,
-    (chapters, chain): (u64, U128),
-    horizon: Option<HorizonFrame>,
-) -> Vec<u8> {
+fn old_snapshot(rows: u64, chapters: u64, chain: U128, horizon: Option<HorizonFrame>) -> Vec<u8> {
     let mut empty = raised();
     empty.raise(horizon.map_or(0, |_| HORIZON_LEVEL));
-    let (bytes, mut frames) = (snapshot(&mut empty), Vec::new());
+    let (bytes, mut frames) = (take_snapshot(&mut empty, 1 << 20), Vec::new());
     let mut rest = &bytes[..];
     while let Ok((frame, after)) = FrameHead::read_from_prefix(rest) {
         let (elements, after) = after.split_at(frame.bytes.get() as usize);
@@ -171,19 +160,8 @@ fn transfer(nth: u64) -> Transfer {
 
 /// Applies a command to both ledgers, checks that their replies are equal, and returns the reply.
 fn apply(both: &mut [Ledger; 2], time: u64, operation: u8, payload: &[u8]) -> Vec<u8> {
-    let [old, young] = both.each_mut().map(|ledger| {
-        let (index, mut reply) = (Index(1), Vec::new());
-        ledger.apply(
-            Command {
-                index,
-                time,
-                operation,
-                payload,
-            },
-            &mut reply,
-        );
-        reply
-    });
+    let command = command(1, time, operation, payload);
+    let [old, young] = both.each_mut().map(|ledger| execute(ledger, command));
     assert!(
         old == young && !old.is_empty(),
         "operation {operation} at {time}"
@@ -198,12 +176,7 @@ fn read(both: &mut [Ledger; 2], since: u64) {
         limit,
         ..FromZeros::new_zeroed()
     };
-    apply(
-        both,
-        since,
-        operation::GET_CHANGE_EVENTS,
-        changes.as_bytes(),
-    );
+    apply(both, since, op::GET_CHANGE_EVENTS, changes.as_bytes());
     let debits = AccountFilter {
         account_id,
         timestamp_min,
@@ -211,18 +184,13 @@ fn read(both: &mut [Ledger; 2], since: u64) {
         flags: 1.into(),
         ..FromZeros::new_zeroed()
     };
-    apply(
-        both,
-        since,
-        operation::GET_ACCOUNT_TRANSFERS,
-        debits.as_bytes(),
-    );
+    apply(both, since, op::GET_ACCOUNT_TRANSFERS, debits.as_bytes());
     let limits = CreditLimitFilter {
         account_id,
         limit,
         ..FromZeros::new_zeroed()
     };
-    apply(both, since, operation::GET_CREDIT_LIMITS, limits.as_bytes());
+    apply(both, since, op::GET_CREDIT_LIMITS, limits.as_bytes());
 }
 
 #[test]
@@ -243,24 +211,14 @@ fn a_group_with_a_horizon_holds_2_to_the_48_rows() {
 /// Compares a ledger that has `rows` rows, and the chapters after `shape`, with an empty one.
 fn go_on(shape: Shape, rows: u64, horizon: Option<HorizonFrame>) {
     let ((mut chapters, chain), first) = (old_chapters(shape, rows), shape.count());
-    let old = old_snapshot(rows, (first + chapters.len() as u64, chain), horizon);
+    let old = old_snapshot(rows, first + chapters.len() as u64, chain, horizon);
     let mut both = [restored(&old, first, &chapters), raised()];
     for ledger in both.iter_mut().filter(|_| horizon.is_some()) {
         ledger.raise(HORIZON_LEVEL);
     }
-    let accounts = [1, 2].map(|id| Account {
-        id: id.into(),
-        ledger: 1.into(),
-        code: 1.into(),
-        flags: AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS.0.into(),
-        ..Account::default()
-    });
-    apply(
-        &mut both,
-        1,
-        operation::CREATE_ACCOUNTS,
-        accounts.as_bytes(),
-    );
+    let flags = AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS;
+    let accounts = [1, 2].map(|id| Account::new(id, 1, 1).with_flags(flags));
+    apply(&mut both, 1, op::CREATE_ACCOUNTS, accounts.as_bytes());
     for batch in 1..=56 {
         let time = batch * 3 * SECOND / 2;
         let limit = CreditLimit {
@@ -270,42 +228,20 @@ fn go_on(shape: Shape, rows: u64, horizon: Option<HorizonFrame>) {
             ledger: 1.into(),
             ..CreditLimit::default()
         };
-        apply(
-            &mut both,
-            time,
-            operation::SET_CREDIT_LIMITS,
-            limit.as_bytes(),
-        );
+        apply(&mut both, time, op::SET_CREDIT_LIMITS, limit.as_bytes());
         let transfers: Vec<Transfer> = (batch * BATCH..(batch + 1) * BATCH).map(transfer).collect();
-        apply(
-            &mut both,
-            time,
-            operation::CREATE_TRANSFERS,
-            transfers.as_bytes(),
-        );
+        apply(&mut both, time, op::CREATE_TRANSFERS, transfers.as_bytes());
         read(&mut both, time);
         read(&mut both, time / 2);
-        while let Some(due) = both[0].due_chapter() {
-            let mut bytes = Vec::new();
-            while !both[0].next_chapter_piece(1 << 20, &mut bytes) {}
-            let bytes = Arc::new(bytes);
-            chapters.push(Arc::clone(&bytes));
-            both[0].attach_chapter(due, bytes).expect("its own chapter");
-        }
+        chapters.extend(attach_due(&mut both[0], 1 << 20).into_iter().map(Arc::new));
         if batch % 17 == 0 {
-            both[0] = restored(&snapshot(&mut both[0]), first, &chapters);
+            both[0] = restored(&take_snapshot(&mut both[0], 1 << 20), first, &chapters);
         }
     }
-    let (filter, mut reply) = (
-        ChangesFilter {
-            number_min: (rows + 140_000).into(),
-            limit: 1.into(),
-            ..FromZeros::new_zeroed()
-        },
-        Vec::new(),
-    );
-    both[0].query(operation::GET_CHANGES, filter.as_bytes(), &mut reply);
-    let change = Change::read_from_bytes(&reply).expect("a change beyond the next chapter");
+    let mut filter = ChangesFilter::new_zeroed();
+    (filter.number_min, filter.limit) = ((rows + 140_000).into(), 1.into());
+    let changes: Vec<Change> = query(&both[0], op::GET_CHANGES, filter.as_bytes());
+    let change = changes.first().expect("a change beyond the next chapter");
     assert_eq!(change.number, filter.number_min);
     assert!(both[0].bytes() < 200 << 20, "{}", both[0].bytes());
 }

@@ -14,9 +14,11 @@ use raft::old_history::{
     Conditions, FileAnswer, FileError, FileOrder, INDEX_FILES, OldHistory, Recall, Report, Source,
     Wait,
 };
-use raft::state_machine::{Command, QueryProgress, QuerySlice, StateMachine};
+use raft::state_machine::{QueryProgress, QuerySlice, StateMachine};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
+
+use crate::commands::{apply, attach_next, take_snapshot};
 
 /// The number of rounds of background work after which something that waits counts as stuck.
 const ROUNDS_MAX: usize = 100_000;
@@ -100,7 +102,7 @@ impl Aged {
         self.ledger.report()
     }
 
-    fn append(&mut self, time: u64, (operation, payload): (u8, Vec<u8>)) {
+    fn append(&mut self, time: u64, operation: u8, payload: Vec<u8>) {
         self.ledger.expect(operation, &payload);
         self.log.push_back(Entry {
             level: self.level,
@@ -112,14 +114,15 @@ impl Aged {
 
     /// Proposes a command after its recall, and then does a random amount of other work.
     pub(crate) fn propose(&mut self, time: u64, operation: u8, payload: &[u8]) -> Result<(), Busy> {
-        self.resume(time, (operation, payload), None)
+        self.resume(time, operation, payload, None)
     }
 
     /// Proposes a command whose recall has already made this progress.
     pub(crate) fn resume(
         &mut self,
         time: u64,
-        (operation, payload): (u8, &[u8]),
+        operation: u8,
+        payload: &[u8],
         mut progress: QueryProgress,
     ) -> Result<(), Busy> {
         let entries = (0..ROUNDS_MAX).find_map(|_| {
@@ -135,11 +138,11 @@ impl Aged {
             self.work(time);
             None
         });
-        for entry in entries.expect("a recall ends")? {
+        for (own_operation, rows) in entries.expect("a recall ends")? {
             self.recalls += 1;
-            self.append(time, entry);
+            self.append(time, own_operation, rows);
         }
-        self.append(time, (operation, payload.to_vec()));
+        self.append(time, operation, payload.to_vec());
         (0..self.below(8)).for_each(|_| self.work(time));
         if self.below(150) == 0 {
             self.restart();
@@ -153,11 +156,8 @@ impl Aged {
             self.apply_next();
         }
         if let Some(number) = self.ledger.due_chapter() {
-            let mut bytes = Vec::new();
-            while !self.ledger.next_chapter_piece(1 << 20, &mut bytes) {}
-            self.disk.insert(number, bytes.clone());
-            let attached = self.ledger.attach_chapter(number, Arc::new(bytes));
-            attached.expect("the ledger knows its own chapter");
+            let bytes = attach_next(&mut self.ledger, 1 << 20).expect("it is due");
+            self.disk.insert(number, bytes);
         }
         self.conditions.now += 1_000_000;
         let Some(old) = self.ledger.old_history_mut() else {
@@ -171,8 +171,9 @@ impl Aged {
             self.ledger.answer(token, answer);
         }
         self.ledger.advance(&self.conditions, &mut self.orders);
-        if let Some(entry) = due.filter(|due| self.log.iter().all(|it| it.operation != due.0)) {
-            self.append(time, entry);
+        let due = due.filter(|due| self.log.iter().all(|it| it.operation != due.0));
+        if let Some((operation, payload)) = due {
+            self.append(time, operation, payload);
         }
     }
 
@@ -180,16 +181,9 @@ impl Aged {
         let Some(entry) = self.log.pop_front() else {
             return;
         };
-        let command = Command {
-            index: Index(1),
-            time: entry.time,
-            operation: entry.operation,
-            payload: &entry.payload,
-        };
         let [own, plain] = [&mut self.ledger, &mut self.plain].map(|ledger| {
-            let mut reply = Vec::new();
             ledger.raise(entry.level);
-            ledger.apply(command, &mut reply);
+            let reply = apply(ledger, entry.time, entry.operation, &entry.payload);
             (reply, ledger.digest())
         });
         assert!(
@@ -245,9 +239,8 @@ impl Aged {
 
     /// Replaces the ledger by one that is restored from its snapshot, and returns the snapshot's size.
     pub(crate) fn restart(&mut self) -> usize {
-        let (mut snapshot, chapters) = (Vec::new(), self.needed_chapters());
-        assert!(self.ledger.begin_snapshot());
-        while !self.ledger.next_snapshot_piece(5_000, &mut snapshot) {}
+        let chapters = self.needed_chapters();
+        let snapshot = take_snapshot(&mut self.ledger, 5_000);
         self.ledger = Ledger::new(self.limits).expect("the limits are sound");
         self.ledger.read_through(self.cache.clone());
         self.ledger.begin_restore();

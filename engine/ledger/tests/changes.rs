@@ -6,10 +6,10 @@ use ledger::account::AccountFlags;
 use ledger::change::{ChangeEvent, ChangeEventsFilter, ChangeKind, ChangedAccount};
 use ledger::instruction::operation;
 use ledger::limits::{CHANGE_EVENTS_MAX, CHANGES_MAX};
-use raft::state_machine::StateMachine;
-use zerocopy::{FromBytes, FromZeros, IntoBytes};
+use zerocopy::{FromZeros, IntoBytes};
 
-use crate::script::{ROOMY, World, account, transfer};
+use crate::commands::query;
+use crate::script::{ROOMY, World, account, balances, transfer};
 
 /// Builds a test world by applying each list of script lines as one command. A line that starts
 /// with `at` sets the clock.
@@ -40,13 +40,8 @@ fn world(commands: &[&[&str]]) -> World {
 }
 
 fn events(world: &World, filter: &ChangeEventsFilter) -> Vec<ChangeEvent> {
-    let mut reply = Vec::new();
     let operation = operation::GET_CHANGE_EVENTS;
-    world.ledger.query(operation, filter.as_bytes(), &mut reply);
-    let events = reply.chunks(size_of::<ChangeEvent>());
-    events
-        .map(|event| ChangeEvent::read_from_bytes(event).expect("an event has 384 bytes"))
-        .collect()
+    query(&world.ledger, operation, filter.as_bytes())
 }
 
 fn within(min: u64, max: u64, limit: u32) -> ChangeEventsFilter {
@@ -100,14 +95,9 @@ pub(crate) fn check_world(world: &World) {
         first = last.timestamp.get() + 1;
     }
     for account in world.model.accounts() {
-        let after = [
-            account.debits_pending.get(),
-            account.debits_posted.get(),
-            account.credits_pending.get(),
-            account.credits_posted.get(),
-        ];
-        let told = known.get(&account.id.get()).copied();
-        assert_eq!(told.unwrap_or_default(), after, "{}", account.id);
+        let (id, expected) = (account.id.get(), balances(&account));
+        let last = known.get(&id).copied().unwrap_or_default();
+        assert_eq!(last, expected, "{id}");
     }
 }
 
@@ -278,17 +268,11 @@ fn the_stream_of_changes_starts_at_any_number_and_moment() {
 #[test]
 fn replies_fit_a_message() {
     let mut world = World::new(ROOMY);
-    let accounts = [account("account 1"), account("account 2")];
-    world.apply(operation::CREATE_ACCOUNTS, accounts.as_bytes());
+    world.create_accounts(&["account 1", "account 2"]);
     for first in (1..4_000_u128).step_by(100) {
-        let body: Vec<u8> = (first..first + 100)
-            .flat_map(|id| {
-                transfer(&format!("transfer {id} 1->2 1"))
-                    .as_bytes()
-                    .to_vec()
-            })
-            .collect();
-        world.apply(operation::CREATE_TRANSFERS, &body);
+        let line = |id| transfer(&format!("transfer {id} 1->2 1"));
+        let transfers = Vec::from_iter((first..first + 100).map(line));
+        world.apply(operation::CREATE_TRANSFERS, transfers.as_bytes());
     }
     let told = events(&world, &within(0, 0, u32::MAX));
     assert_eq!(told.len(), CHANGE_EVENTS_MAX);

@@ -4,8 +4,9 @@ use ledger::credit_limit::{CreditLimit, CreditLimitFilter};
 use ledger::instruction::operation;
 use ledger::ledger::Ledger;
 use raft::state_machine::{Admission, Refusal, StateMachine};
-use zerocopy::{FromBytes, IntoBytes};
+use zerocopy::IntoBytes;
 
+use crate::commands::take_snapshot;
 use crate::script::{ROOMY, World, account, check, limit};
 
 /// A script that creates two customer accounts with balance limits, and the bank's unlimited
@@ -24,12 +25,7 @@ fn changes(world: &World, account: u128, timestamp_max: u64, limit: u32) -> Vec<
         limit: limit.into(),
         reserved: 0.into(),
     };
-    let mut reply = Vec::new();
-    world.ask(operation::GET_CREDIT_LIMITS, filter.as_bytes(), &mut reply);
-    let changes = reply.chunks(size_of::<CreditLimit>());
-    changes
-        .map(|change| CreditLimit::read_from_bytes(change).expect("a change has 64 bytes"))
-        .collect()
+    world.ask(operation::GET_CREDIT_LIMITS, filter.as_bytes())
 }
 
 /// Checks that `get_credit_limits` returns every change of every account, newest first, and finds
@@ -126,10 +122,7 @@ fn a_limit_enters_the_log_when_every_program_of_the_group_knows_it() {
 /// Returns the format version of a ledger's snapshot, which follows the first frame's header and
 /// the magic bytes.
 fn version(ledger: &mut Ledger) -> u8 {
-    let mut bytes = Vec::new();
-    assert!(ledger.begin_snapshot());
-    while !ledger.next_snapshot_piece(1_000, &mut bytes) {}
-    bytes[24]
+    take_snapshot(ledger, 1_000)[24]
 }
 
 #[test]

@@ -13,14 +13,14 @@ use ledger::ledger::Ledger;
 use ledger::limits::{Limits, SAFE_RETRIES_LEVEL};
 use ledger::status::{CreateAccountStatus, CreateTransferStatus, CreditLimitStatus};
 use ledger::transfer::{Transfer, TransferFlags};
-use raft::ids::Index;
-use raft::state_machine::{Command, StateMachine};
+use raft::state_machine::StateMachine;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 use zerocopy::IntoBytes;
 
 use crate::aged::Aged;
 use crate::changes;
+use crate::commands::{command, execute};
 use crate::credit_limits;
 use crate::periods;
 use crate::script::{World, results};
@@ -498,20 +498,10 @@ fn check_replay(world: &World, limits: Limits, recorded: &[Recorded]) {
     if world.ledger.level() == SAFE_RETRIES_LEVEL {
         ledger.raise(SAFE_RETRIES_LEVEL);
     }
-    let mut reply = Vec::new();
-    for (index, command) in recorded.iter().enumerate() {
-        reply.clear();
-        let (time, operation, payload) = (command.time, command.operation, &command.body);
-        raise(&mut ledger, time);
-        ledger.apply(
-            Command {
-                index: Index(index as u64 + 1),
-                time,
-                operation,
-                payload,
-            },
-            &mut reply,
-        );
+    for (index, one) in (1..).zip(recorded) {
+        raise(&mut ledger, one.time);
+        let command = command(index, one.time, one.operation, &one.body);
+        execute(&mut ledger, command);
     }
     assert_eq!(ledger.digest(), world.ledger.digest());
     assert_eq!(ledger.audit(), world.ledger.audit());

@@ -9,14 +9,15 @@ use ledger::instruction::operation;
 use ledger::ledger::Ledger;
 use ledger::limits::Limits;
 use ledger::transfer::{Transfer, TransferFlags};
-use raft::ids::Index;
-use raft::state_machine::{Command, Refusal, RestoreError, StateMachine};
+use raft::state_machine::{Refusal, RestoreError, StateMachine};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 use zerocopy::{FromZeros, IntoBytes};
 
-use crate::hostile;
-use crate::script::{ROOMY, World, account, check, transfer};
+use crate::commands::{
+    apply, attach_due, attach_next, command, execute, reply_to, restore_pieces, take_snapshot,
+};
+use crate::script::{ROOMY, World, account, check};
 use crate::twin::{Twin, raise};
 
 pub(crate) const LIMITS: Limits = Limits {
@@ -171,18 +172,11 @@ impl Past {
             }
             3..5 if !self.open.is_empty() => {
                 let place = self.below(self.open.len() as u64) as usize;
-                let posts = self.below(2) == 0;
-                let (flags, amount) = if posts {
-                    (TransferFlags::POST_PENDING_TRANSFER, u128::MAX)
-                } else {
-                    (TransferFlags::VOID_PENDING_TRANSFER, 0)
-                };
-                transfer = Transfer {
-                    id: transfer.id,
-                    pending_id: self.open.swap_remove(place).into(),
-                    amount: amount.into(),
-                    flags: flags.0.into(),
-                    ..Transfer::default()
+                let (posts, pending_id) = (self.below(2) == 0, self.open.swap_remove(place));
+                let empty = Transfer::new(transfer.id.get(), 0, 0);
+                transfer = match posts {
+                    true => empty.posting(pending_id),
+                    false => empty.voiding(pending_id),
                 };
             }
             5 => transfer.credit_account_id = 99.into(),
@@ -238,23 +232,16 @@ impl Pair {
 
     pub(crate) fn apply(&mut self, operation: u8, payload: &[u8]) {
         self.time += 10_000_000;
-        let command = Command {
-            index: Index(1),
-            time: self.time,
-            operation,
-            payload,
-        };
-        let mut reply = Vec::new();
+        let command = command(1, self.time, operation, payload);
         raise(&mut self.plain, command.time);
-        self.plain.apply(command, &mut reply);
+        let reply = execute(&mut self.plain, command);
         assert_eq!(self.twin.apply(command), reply);
         assert_eq!(self.twin.ledger.digest(), self.plain.digest());
     }
 
     pub(crate) fn ask(&self, operation: u8, body: &[u8]) -> usize {
-        let (mut plain, mut twin) = (Vec::new(), Vec::new());
-        self.plain.query(operation, body, &mut plain);
-        self.twin.ledger.query(operation, body, &mut twin);
+        let plain = reply_to(&self.plain, operation, body);
+        let twin = reply_to(&self.twin.ledger, operation, body);
         assert!(plain == twin, "operation {operation} differs");
         plain.len()
     }
@@ -294,57 +281,30 @@ fn nothing_shows_of_history_out_of_memory() {
 
 /// Returns a ledger with some history, its chapters and its snapshot. The ledger is at level 2 for
 /// seeds below 5, and at level 1 otherwise.
-fn with_snapshot(seed: u64) -> (Ledger, Vec<Arc<Vec<u8>>>, Vec<u8>) {
+fn with_snapshot(seed: u64) -> (Ledger, Vec<Vec<u8>>, Vec<u8>) {
     let mut ledger = Ledger::new(LIMITS).expect("the limits are sound");
     let mut past = Past::new(seed, false);
     let mut time: u64 = 1_000_000_000;
-    let mut apply = |ledger: &mut Ledger, operation, payload: &[u8]| {
+    let mut step = |ledger: &mut Ledger, operation, payload: &[u8]| {
         time += 1_000_000_000;
         // The level is raised late, so that the first chapters have the older format.
-        raise(
-            ledger,
-            time.saturating_sub(if seed < 5 {
-                5_000_000_000
-            } else {
-                10_000_000_000
-            }),
-        );
-        hostile::apply(ledger, time, operation, payload);
+        let delay = if seed < 5 { 5 } else { 10 };
+        raise(ledger, time.saturating_sub(delay * 1_000_000_000));
+        apply(ledger, time, operation, payload);
     };
-    apply(&mut ledger, operation::CREATE_ACCOUNTS, &Past::accounts());
+    step(&mut ledger, operation::CREATE_ACCOUNTS, &Past::accounts());
     let mut chapters = Vec::new();
     for _ in 0..15 {
         let body = past.transfers(40);
-        apply(&mut ledger, operation::CREATE_TRANSFERS, &body);
-        while let Some(due) = ledger.due_chapter() {
-            let mut bytes = Vec::new();
-            while !ledger.next_chapter_piece(777, &mut bytes) {}
-            let bytes = Arc::new(bytes);
-            ledger
-                .attach_chapter(due, Arc::clone(&bytes) as _)
-                .expect("its own chapter");
-            chapters.push(bytes);
-        }
+        step(&mut ledger, operation::CREATE_TRANSFERS, &body);
+        chapters.extend(attach_due(&mut ledger, 777));
     }
-    let mut snapshot = Vec::new();
-    assert!(ledger.begin_snapshot());
-    while !ledger.next_snapshot_piece(1_000, &mut snapshot) {}
+    let snapshot = take_snapshot(&mut ledger, 1_000);
     (ledger, chapters, snapshot)
 }
 
-fn restore(
-    ledger: &mut Ledger,
-    chapters: &[Arc<Vec<u8>>],
-    snapshot: &[u8],
-) -> Result<(), RestoreError> {
-    ledger.begin_restore();
-    for piece in snapshot.chunks(333) {
-        ledger.restore_piece(piece)?;
-    }
-    for (number, bytes) in chapters.iter().enumerate() {
-        ledger.attach_chapter(number as u64, Arc::clone(bytes) as _)?;
-    }
-    ledger.end_restore()
+fn restore(ledger: &mut Ledger, chapters: &[Vec<u8>], snapshot: &[u8]) -> Result<(), RestoreError> {
+    restore_pieces(ledger, chapters, snapshot.chunks(333))
 }
 
 #[test]
@@ -374,10 +334,7 @@ fn a_damaged_snapshot_is_refused_and_a_whole_one_restored_after_it() {
     assert_eq!(ledger.digest(), whole.digest());
     assert_eq!(ledger.audit(), whole.audit());
     // The restored ledger must produce a byte-identical snapshot.
-    let mut again = Vec::new();
-    assert!(ledger.begin_snapshot());
-    while !ledger.next_snapshot_piece(usize::MAX, &mut again) {}
-    assert!(again == snapshot);
+    assert!(take_snapshot(&mut ledger, usize::MAX) == snapshot);
 }
 
 #[test]
@@ -395,7 +352,7 @@ fn chapters_that_are_damaged_missing_or_foreign_are_refused() {
     for number in [1, 20] {
         let bytes = &chapters[number as usize];
         for at in 0..bytes.len() {
-            let mut damaged = (**bytes).clone();
+            let mut damaged = bytes.clone();
             damaged[at] ^= 1 << (at % 8);
             ledger.begin_restore();
             let damaged = ledger.attach_chapter(number, Arc::new(damaged));
@@ -407,11 +364,11 @@ fn chapters_that_are_damaged_missing_or_foreign_are_refused() {
     let bytes = &chapters[1];
     ledger.begin_restore();
     assert!(
-        ledger.attach_chapter(2, Arc::clone(bytes) as _).is_err(),
+        ledger.attach_chapter(2, Arc::new(bytes.clone())).is_err(),
         "another number"
     );
     let mut mixed = chapters.clone();
-    mixed[last] = Arc::clone(&others[last]);
+    mixed[last] = others[last].clone();
     assert!(restore(&mut ledger, &mixed, &snapshot).is_err());
     assert!(restore(&mut ledger, &others, &snapshot).is_err());
     assert!(restore(&mut ledger, &chapters, &other_snapshot).is_err());
@@ -420,7 +377,7 @@ fn chapters_that_are_damaged_missing_or_foreign_are_refused() {
     // Outside a restore, a ledger accepts only the chapter that is due.
     let mut fresh = Ledger::new(LIMITS).expect("the limits are sound");
     assert_eq!(
-        fresh.attach_chapter(0, Arc::clone(&chapters[0]) as _),
+        fresh.attach_chapter(0, Arc::new(chapters[0].clone())),
         Err(RestoreError::MissingChapter(0))
     );
 }
@@ -428,24 +385,13 @@ fn chapters_that_are_damaged_missing_or_foreign_are_refused() {
 #[test]
 fn a_snapshot_of_another_kind_is_refused() {
     let (_, chapters, snapshot) = with_snapshot(5);
-    let smaller = Limits {
-        accounts_max: 10,
-        ..LIMITS
-    };
-    let mut ledger = Ledger::new(smaller).expect("the limits are sound");
-    assert_eq!(
-        restore(&mut ledger, &chapters, &snapshot),
-        Err(RestoreError::Full)
-    );
-    let fewer = Limits {
-        transfers_max: 100,
-        ..LIMITS
-    };
-    let mut ledger = Ledger::new(fewer).expect("the limits are sound");
-    assert_eq!(
-        restore(&mut ledger, &chapters, &snapshot),
-        Err(RestoreError::Full)
-    );
+    let (mut few_accounts, mut few_transfers) = (LIMITS, LIMITS);
+    (few_accounts.accounts_max, few_transfers.transfers_max) = (10, 100);
+    for limits in [few_accounts, few_transfers] {
+        let mut ledger = Ledger::new(limits).expect("the limits are sound");
+        let refused = restore(&mut ledger, &chapters, &snapshot);
+        assert_eq!(refused, Err(RestoreError::Full));
+    }
     let coarser = Limits {
         chapter_rows: 64,
         ..LIMITS
@@ -470,13 +416,11 @@ fn what_waits_for_its_chapter_is_bounded_before_the_log() {
     };
     let mut ledger = Ledger::new(tight).expect("the limits are sound");
     let mut past = Past::new(1, false);
-    let apply = |ledger: &mut Ledger, operation, payload: &[u8]| {
-        hostile::apply(ledger, 1, operation, payload);
-    };
-    apply(&mut ledger, operation::CREATE_ACCOUNTS, &Past::accounts());
+    let accounts = Past::accounts();
+    apply(&mut ledger, 1, operation::CREATE_ACCOUNTS, &accounts);
     let body = past.transfers(60);
     assert!(ledger.admit(operation::CREATE_TRANSFERS, &body).is_ok());
-    apply(&mut ledger, operation::CREATE_TRANSFERS, &body);
+    apply(&mut ledger, 1, operation::CREATE_TRANSFERS, &body);
     let more = past.transfers(1);
     assert_eq!(
         ledger.admit(operation::CREATE_TRANSFERS, &more),
@@ -485,12 +429,7 @@ fn what_waits_for_its_chapter_is_bounded_before_the_log() {
     assert!(ledger.admit(operation::LOOKUP_TRANSFERS, &[0; 16]).is_ok());
     assert!(ledger.admit(operation::PULSE, &[]).is_ok());
     for _ in 0..2 {
-        let due = ledger.due_chapter().expect("rows enough for it");
-        let mut bytes = Vec::new();
-        while !ledger.next_chapter_piece(100, &mut bytes) {}
-        ledger
-            .attach_chapter(due, Arc::new(bytes))
-            .expect("its own chapter");
+        attach_next(&mut ledger, 100).expect("rows enough for it");
     }
     assert!(ledger.unattached() < 40);
     assert!(ledger.admit(operation::CREATE_TRANSFERS, &more).is_ok());
@@ -553,13 +492,10 @@ fn the_state_hash_of_a_fixed_stream_is_the_same_on_every_build() {
 #[test]
 fn a_closed_account_shows_its_state_after_each_change() {
     let mut world = World::new(ROOMY);
-    let accounts = ["account 1", "account 2"].map(account);
-    world.apply(operation::CREATE_ACCOUNTS, accounts.as_bytes());
-    let body = transfer("transfer 1 1->2 5 pending closing_credit");
-    world.apply(operation::CREATE_TRANSFERS, body.as_bytes());
+    world.create_accounts(&["account 1", "account 2"]);
+    world.create_transfers(&["transfer 1 1->2 5 pending closing_credit"]);
     for id in 10..60 {
-        let body = transfer(&format!("transfer {id} 2->1 1"));
-        world.apply(operation::CREATE_TRANSFERS, body.as_bytes());
+        world.create_transfers(&[&format!("transfer {id} 2->1 1")]);
     }
     let change = world.changes(0, 0, 1)[0].event;
     let flags = AccountFlags(change.credit_account.flags.get());

@@ -157,12 +157,16 @@ fn a_long_recall_finds_an_outcome_that_passed_the_horizon_meanwhile() {
     ]
     .map(transfer);
     (post.pending_id, void.pending_id) = (1_000_000.into(), 1_000_000.into());
-    let (write, mut progress) = ((CREATE_TRANSFERS, post.as_bytes()), None);
-    life.aged.ledger.recall(write.0, write.1, &mut progress);
+    let (body, mut progress) = (post.as_bytes(), None);
+    life.aged
+        .ledger
+        .recall(CREATE_TRANSFERS, body, &mut progress);
     assert!(progress.is_some());
     life.send(void.as_bytes()).unwrap();
     life.live(2_000);
-    life.aged.resume(life.time + 1, write, progress).unwrap();
+    life.aged
+        .resume(life.time + 1, CREATE_TRANSFERS, body, progress)
+        .unwrap();
     life.aged.settle();
 }
 

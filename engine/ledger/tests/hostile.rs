@@ -5,15 +5,14 @@
 //! snapshot or chapter and then recomputes all checksums, so that the validation behind the
 //! checksums is exercised too.
 
-use std::sync::Arc;
-
 use ledger::instruction::operation;
 use ledger::ledger::Ledger;
 use ledger::limits::Limits;
 use ledger::snapshot::frame_checksum;
-use raft::ids::Index;
-use raft::state_machine::{Command, StateMachine};
+use raft::state_machine::StateMachine;
 use xxhash_rust::xxh3::xxh3_128;
+
+use crate::commands::{apply, attach_due, restore_pieces, take_snapshot};
 
 const LIMITS: Limits = Limits {
     accounts_max: 50,
@@ -29,19 +28,6 @@ const CONTENT: usize = 160;
 
 fn new() -> Ledger {
     Ledger::new(LIMITS).expect("the limits are sound")
-}
-
-/// Applies one command and returns its reply.
-pub(crate) fn apply(ledger: &mut Ledger, time: u64, operation: u8, payload: &[u8]) -> Vec<u8> {
-    let mut reply = Vec::new();
-    let command = Command {
-        index: Index(1),
-        time,
-        operation,
-        payload,
-    };
-    ledger.apply(command, &mut reply);
-    reply
 }
 
 fn put<const N: usize>(event: &mut [u8], offset: usize, bytes: [u8; N]) {
@@ -77,18 +63,8 @@ pub(crate) fn sample() -> (Ledger, Vec<Vec<u8>>, Vec<u8>) {
     (limit[0], limit[16], limit[32], limit[56]) = (200, 4, 9, 1);
     apply(&mut ledger, 3_000, operation::SET_CREDIT_LIMITS, &limit);
     apply(&mut ledger, 9_000_000_000, operation::PULSE, &[]);
-    let mut chapters = Vec::new();
-    while let Some(due) = ledger.due_chapter() {
-        let mut bytes = Vec::new();
-        while !ledger.next_chapter_piece(4_096, &mut bytes) {}
-        ledger
-            .attach_chapter(due, Arc::new(bytes.clone()))
-            .expect("its own chapter");
-        chapters.push(bytes);
-    }
-    let mut snapshot = Vec::new();
-    ledger.begin_snapshot();
-    while !ledger.next_snapshot_piece(4_096, &mut snapshot) {}
+    let chapters = attach_due(&mut ledger, 4_096);
+    let snapshot = take_snapshot(&mut ledger, 4_096);
     (ledger, chapters, snapshot)
 }
 
@@ -185,30 +161,12 @@ fn ask_everything(ledger: &Ledger) {
 /// In either case, a valid snapshot must still restore afterwards.
 fn check_restore(chapters: &[Vec<u8>], snapshot: &[u8], cut: usize) {
     let mut ledger = new();
-    ledger.begin_restore();
-    let taken = snapshot
-        .chunks(1 + cut)
-        .try_for_each(|piece| ledger.restore_piece(piece));
-    let attached = taken.and_then(|()| {
-        (0..)
-            .zip(chapters)
-            .try_for_each(|(number, bytes)| ledger.attach_chapter(number, Arc::new(bytes.clone())))
-    });
-    if attached.and_then(|()| ledger.end_restore()).is_ok() {
+    if restore_pieces(&mut ledger, chapters, snapshot.chunks(1 + cut)).is_ok() {
         ask_everything(&ledger);
-        let mut again = Vec::new();
-        ledger.begin_snapshot();
-        while !ledger.next_snapshot_piece(1_000, &mut again) {}
+        take_snapshot(&mut ledger, 1_000);
     }
     let (whole, chapters, snapshot) = sample();
-    ledger.begin_restore();
-    ledger.restore_piece(&snapshot).expect("a whole snapshot");
-    for (number, bytes) in (0..).zip(chapters) {
-        ledger
-            .attach_chapter(number, Arc::new(bytes))
-            .expect("a whole chapter");
-    }
-    ledger.end_restore().expect("everything is there");
+    restore_pieces(&mut ledger, &chapters, [&snapshot[..]]).expect("everything is there");
     assert_eq!(ledger.digest(), whole.digest());
 }
 
@@ -221,9 +179,7 @@ pub(crate) fn check_snapshot(input: &[u8]) {
     let (mut ledger, chapters, mut snapshot) = sample();
     if cut % 2 == 1 {
         ledger.raise(u8::MAX);
-        ledger.begin_snapshot();
-        snapshot.clear();
-        while !ledger.next_snapshot_piece(4_096, &mut snapshot) {}
+        snapshot = take_snapshot(&mut ledger, 4_096);
     }
     edit(&mut snapshot, edits);
     seal_snapshot(&mut snapshot);

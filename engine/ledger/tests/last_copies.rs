@@ -65,7 +65,7 @@ fn status_of(life: &mut Life, event: Transfer) -> u32 {
 }
 
 /// Returns the number of the transfers between two timestamps.
-fn count(life: &mut Life, (first, last): (u64, u64)) -> Result<u64, Busy> {
+fn count(life: &mut Life, first: u64, last: u64) -> Result<u64, Busy> {
     let mut filter = QueryFilter::new_zeroed();
     (filter.timestamp_min, filter.timestamp_max, filter.limit) =
         (first.into(), last.into(), 8_000.into());
@@ -345,9 +345,9 @@ fn the_loss_of_one_chapter_concerns_exactly_its_rows() {
                 "row {row}"
             );
         }
-        assert_eq!(count(&mut life, (0, 0)), Err(Busy));
-        assert_eq!(count(&mut life, (last + 1, 0)), Ok(20 * VOLUME - rows.end));
-        assert_eq!(count(&mut life, (0, first - 2_000)), Ok(rows.start));
+        assert_eq!(count(&mut life, 0, 0), Err(Busy));
+        assert_eq!(count(&mut life, last + 1, 0), Ok(20 * VOLUME - rows.end));
+        assert_eq!(count(&mut life, 0, first - 2_000), Ok(rows.start));
     }
 }
 
@@ -460,9 +460,9 @@ fn after_the_loss_of_the_whole_store_a_new_one_gets_everything_that_remains() {
             );
         }
         let after = find(&mut life, end).unwrap().unwrap().timestamp.get();
-        assert_eq!(count(&mut life, (0, after)), Err(Busy));
+        assert_eq!(count(&mut life, 0, after), Err(Busy));
         assert_eq!(
-            count(&mut life, (record.timestamp_last.get() + 1, after)),
+            count(&mut life, record.timestamp_last.get() + 1, after),
             Ok(1)
         );
         let [lost, remaining] = [0, end].map(|row| payment(&life, row));

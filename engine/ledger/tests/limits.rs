@@ -4,10 +4,10 @@ use ledger::capacity::{Capacity, TableRows};
 use ledger::instruction::operation;
 use ledger::ledger::Ledger;
 use ledger::limits::{Limits, LimitsError, ROWS_MAX};
-use raft::ids::Index;
-use raft::state_machine::{Admission, Command, Refusal, StateMachine};
+use raft::state_machine::{Admission, Refusal, StateMachine};
 use zerocopy::{FromBytes, IntoBytes};
 
+use crate::commands::{apply, restore_pieces, take_snapshot};
 use crate::script::{World, account, accounts_body, check_within, transfers_body};
 
 const TIGHT: Limits = Limits {
@@ -96,17 +96,14 @@ fn reservations_are_limited_while_they_are_open() {
 #[test]
 fn admission_refuses_what_could_only_fail() {
     let mut world = World::new(TIGHT);
-    world.apply(
-        operation::CREATE_ACCOUNTS,
-        &accounts_body(&["account 1", "account 2", "account 3"]),
-    );
+    world.create_accounts(&["account 1", "account 2", "account 3"]);
     let lines = [
         "transfer 1 1->2 1",
         "transfer 2 1->9 1",
         "transfer 3 1->2 1",
         "transfer 4 1->2 1",
     ];
-    world.apply(operation::CREATE_TRANSFERS, &transfers_body(&lines));
+    world.create_transfers(&lines);
 
     let admit = |operation, body: &[u8]| world.ledger.admit(operation, body);
     let new = accounts_body(&["account 4", "account 5"]);
@@ -166,36 +163,15 @@ fn limits_rise_from_level_2_on_and_outlast_a_snapshot() {
     };
     assert!(fit(&ledger, 3) && !fit(&ledger, 4));
 
-    let (index, mut reply) = (Index(1), Vec::new());
-    let command = Command {
-        index,
-        time: 1,
-        operation,
-        payload,
-    };
-    ledger.apply(command, &mut reply);
+    let reply = apply(&mut ledger, 1, operation, payload);
     let most = Capacity::read_from_bytes(&reply).expect("the limits").most;
     let most = [most.accounts, most.transfers, most.pendings].map(|rows| rows.get() as usize);
     assert_eq!(most, [9, TIGHT.transfers_max, ROWS_MAX]);
     let (operation, payload) = (operation::CREATE_ACCOUNTS, accounts[..8].as_bytes());
-    ledger.apply(
-        Command {
-            operation,
-            payload,
-            ..command
-        },
-        &mut reply,
-    );
-
-    let mut snapshot = Vec::new();
-    ledger.begin_snapshot();
-    while !ledger.next_snapshot_piece(1 << 20, &mut snapshot) {}
+    apply(&mut ledger, 1, operation, payload);
+    let snapshot = take_snapshot(&mut ledger, 1 << 20);
     let mut ledger = Ledger::new(TIGHT).expect("valid limits");
-    ledger.begin_restore();
-    assert_eq!(
-        (ledger.restore_piece(&snapshot), ledger.end_restore()),
-        (Ok(()), Ok(()))
-    );
+    assert_eq!(restore_pieces(&mut ledger, &[], [&snapshot[..]]), Ok(()));
     assert!(
         fit(&ledger, 9) && !fit(&ledger, 10),
         "what exists needs no room"

@@ -4,9 +4,10 @@ use ledger::audit::Audit;
 use ledger::id_index::id_hash;
 use ledger::instruction::operation;
 use raft::state_machine::{Admission, Refusal, StateMachine};
-use zerocopy::{FromBytes, IntoBytes};
+use zerocopy::IntoBytes;
 
-use crate::script::{ROOMY, World, account, accounts_body, results, transfers_body};
+use crate::commands::{apply, query, reply_to};
+use crate::script::{ROOMY, World, account, results};
 
 #[test]
 fn admission_sorts_requests() {
@@ -42,22 +43,13 @@ fn admission_sorts_requests() {
 #[test]
 fn a_malformed_command_in_the_log_changes_nothing() {
     let mut world = World::new(ROOMY);
-    world.apply(operation::CREATE_ACCOUNTS, account("account 1").as_bytes());
+    world.create_accounts(&["account 1"]);
     let before = world.ledger.digest();
     for operation in 0..=255_u8 {
         for bytes in [1, 15, 63, 127, 129] {
             let body = vec![1; bytes];
-            let mut reply = Vec::new();
-            world.ledger.query(operation, &body, &mut reply);
-            assert!(reply.is_empty());
-            let command = raft::state_machine::Command {
-                index: raft::ids::Index(9),
-                time: 77,
-                operation,
-                payload: &body,
-            };
-            world.ledger.apply(command, &mut reply);
-            assert!(reply.is_empty());
+            assert!(reply_to(&world.ledger, operation, &body).is_empty());
+            assert!(apply(&mut world.ledger, 77, operation, &body).is_empty());
         }
     }
     assert_eq!(world.ledger.digest(), before);
@@ -70,10 +62,8 @@ fn timestamps_are_unique_and_rise_even_if_clocks_do_not() {
     for (round, time) in [50, 50, 7, u64::MAX, 3, u64::MAX].into_iter().enumerate() {
         world.time = time;
         let lines = (0..3).map(|n| account(&format!("account {}", round * 3 + n + 1)));
-        let body: Vec<u8> = lines
-            .flat_map(|account| account.as_bytes().to_vec())
-            .collect();
-        for result in results(&world.apply(operation::CREATE_ACCOUNTS, &body)) {
+        let accounts: Vec<_> = lines.collect();
+        for result in results(&world.apply(operation::CREATE_ACCOUNTS, accounts.as_bytes())) {
             assert!(result.timestamp.get() > last && result.timestamp.get() < 1 << 63);
             last = result.timestamp.get();
         }
@@ -89,8 +79,7 @@ fn an_audit_proves_what_was_acknowledged() {
         "account 3 ledger=2",
         "account 4 ledger=2",
     ];
-    let body = accounts_body(&accounts);
-    world.apply(operation::CREATE_ACCOUNTS, &body);
+    world.create_accounts(&accounts);
     let transfers = [
         "transfer 10 1->2 5",
         "transfer 11 3->4 max ledger=2",
@@ -98,12 +87,9 @@ fn an_audit_proves_what_was_acknowledged() {
         "transfer 13 1->2 1 linked",
         "transfer 14 1->9 1",
     ];
-    let body = transfers_body(&transfers);
-    world.apply(operation::CREATE_TRANSFERS, &body);
+    world.create_transfers(&transfers);
 
-    let mut reply = Vec::new();
-    world.ledger.query(operation::AUDIT, &[], &mut reply);
-    let audit = Audit::read_from_bytes(&reply).expect("an audit is 192 bytes");
+    let audit = query::<Audit>(&world.ledger, operation::AUDIT, &[]).remove(0);
     assert_eq!(audit, world.ledger.audit());
     assert_eq!((audit.accounts.get(), audit.transfers.get()), (4, 3));
     assert_eq!((audit.pendings_open.get(), audit.ids_spent.get()), (1, 1));
@@ -122,10 +108,8 @@ fn an_audit_proves_what_was_acknowledged() {
 fn a_digest_tells_states_apart() {
     let run = |lines: &[&str]| {
         let mut world = World::new(ROOMY);
-        let body = accounts_body(&["account 1", "account 2"]);
-        world.apply(operation::CREATE_ACCOUNTS, &body);
-        let body = transfers_body(lines);
-        world.apply(operation::CREATE_TRANSFERS, &body);
+        world.create_accounts(&["account 1", "account 2"]);
+        world.create_transfers(lines);
         world.ledger.digest()
     };
     let base = run(&["transfer 1 1->2 1", "transfer 2 1->2 2"]);
@@ -156,15 +140,13 @@ fn a_digest_tells_states_apart() {
 #[test]
 fn a_digest_is_the_same_on_every_build() {
     let mut world = World::new(ROOMY);
-    let body = accounts_body(&["account 1", "account 2 history"]);
-    world.apply(operation::CREATE_ACCOUNTS, &body);
+    world.create_accounts(&["account 1", "account 2 history"]);
     let lines = [
         "transfer 1 1->2 100",
         "transfer 2 2->1 7 pending timeout=1",
         "transfer 3 1->9 1",
     ];
-    let body = transfers_body(&lines);
-    world.apply(operation::CREATE_TRANSFERS, &body);
+    world.create_transfers(&lines);
     world.time = 9_000_000_000;
     world.apply(operation::PULSE, &[]);
     assert_eq!(

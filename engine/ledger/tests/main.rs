@@ -2,6 +2,7 @@
 //! random runs.
 
 mod aged;
+mod commands;
 mod reference;
 mod rules_model;
 mod script;

@@ -7,9 +7,10 @@ use ledger::transaction::{Answer, Reserve, Resolve, State};
 use ledger::transfer::Transfer;
 use raft::ids::Index;
 use raft::sender::Sender;
-use raft::state_machine::{BackupMark, Command, Refusal, StateMachine};
+use raft::state_machine::{BackupMark, Refusal, StateMachine};
 use zerocopy::{FromBytes, IntoBytes};
 
+use crate::commands::{command, execute, query, restore_pieces, take_snapshot};
 use crate::script::ROOMY;
 
 const SECOND: u64 = 1_000_000_000;
@@ -29,15 +30,7 @@ impl Group {
 
     fn apply(&mut self, time: u64, operation: u8, payload: &[u8]) -> Vec<u8> {
         self.1 += 1;
-        let (index, mut reply) = (Index(self.1), Vec::new());
-        let command = Command {
-            index,
-            time,
-            operation,
-            payload,
-        };
-        self.0.apply(command, &mut reply);
-        reply
+        execute(&mut self.0, command(self.1, time, operation, payload))
     }
 
     fn mark(&mut self, time: u64, wants_snapshot: u64) -> Marked {
@@ -47,9 +40,7 @@ impl Group {
 
     /// Returns the indexes of the newest mark and the newest change, and the first change's time.
     fn marks(&self) -> [u64; 3] {
-        let mut reply = Vec::new();
-        self.0.query(op::GET_MARKS, &[], &mut reply);
-        let marks = Marks::read_from_bytes(&reply).expect("marks");
+        let marks = query::<Marks>(&self.0, op::GET_MARKS, &[]).remove(0);
         [marks.marked_at, marks.changed_at, marks.first_change].map(|number| number.get())
     }
 
@@ -109,12 +100,8 @@ fn a_mark_closes_the_time_and_is_forgotten_with_a_snapshot() {
         Some(BackupMark::new(Index(3), Some(Index(2))))
     );
 
-    let mut snapshot = Vec::new();
-    assert!(group.0.begin_snapshot());
-    while !group.0.next_snapshot_piece(1 << 20, &mut snapshot) {}
-    group.0.begin_restore();
-    group.0.restore_piece(&snapshot).expect("its own snapshot");
-    group.0.end_restore().expect("its own snapshot");
+    let snapshot = take_snapshot(&mut group.0, 1 << 20);
+    restore_pieces(&mut group.0, &[], [&snapshot[..]]).expect("its own snapshot");
     assert_eq!((group.0.backup_mark(), group.marks()[0]), (None, 0));
     group.mark(NOW, 0);
     assert_eq!(

@@ -12,7 +12,7 @@ use ledger::transfer::Transfer;
 use raft::state_machine::{ChapterBytes, StateMachine};
 use zerocopy::IntoBytes;
 
-use crate::hostile;
+use crate::commands::{self, attach_due};
 
 const BATCH: u128 = 1024;
 
@@ -21,7 +21,7 @@ const BATCH: u128 = 1024;
 const ROUND: usize = 1024 * 32;
 
 fn apply(ledger: &mut Ledger, operation: u8, payload: &[u8]) {
-    let reply = hostile::apply(ledger, 1, operation, payload);
+    let reply = commands::apply(ledger, 1, operation, payload);
     assert!(reply.chunks(16).all(|told| told[8..12] == [0xFF; 4]));
 }
 
@@ -65,13 +65,9 @@ fn grow(chapter_rows: usize, id_of: fn(u128) -> u128) -> (usize, usize) {
     let mut ledger = open(chapter_rows);
     let mut after = Vec::new();
     for (first, batch) in (1_u128..).step_by(BATCH as usize).zip(1..=9 * ROUND / 1024) {
-        let batch_of = transfers(first, id_of);
-        apply(
-            &mut ledger,
-            operation::CREATE_TRANSFERS,
-            batch_of.as_bytes(),
-        );
-        attach_chapter(&mut ledger, |bytes| bytes);
+        let events = transfers(first, id_of);
+        apply(&mut ledger, operation::CREATE_TRANSFERS, events.as_bytes());
+        attach_due(&mut ledger, 1 << 16);
         if batch % (3 * ROUND / 1024) == 0 {
             after.push(ledger.bytes());
         }

@@ -9,19 +9,9 @@ use ledger::instruction::operation;
 use ledger::limits::MOMENTS_MAX;
 use ledger::period::{AccountSums, BalanceAt, Moment, SumsFilter};
 use raft::state_machine::{Refusal, StateMachine};
-use zerocopy::{FromBytes, FromZeros, IntoBytes};
+use zerocopy::{FromZeros, IntoBytes};
 
-use crate::script::{ROOMY, World, account, transfer};
-
-fn ask<T: FromBytes>(world: &World, operation: u8, body: &[u8]) -> Vec<T> {
-    let mut reply = Vec::new();
-    world.ask(operation, body, &mut reply);
-    assert_eq!(reply.len() % size_of::<T>(), 0);
-    reply
-        .chunks(size_of::<T>())
-        .map(|record| T::read_from_bytes(record).expect("a whole record"))
-        .collect()
-}
+use crate::script::{ROOMY, World};
 
 fn moment(id: u128, timestamp: u64) -> Moment {
     Moment {
@@ -127,7 +117,7 @@ pub(crate) fn check_world(world: &World, mut dice: impl FnMut(u64) -> u64) {
             moment(account.id.get(), timestamp),
             moment(1 << 99, timestamp),
         ];
-        let told: Vec<BalanceAt> = ask(world, operation::GET_BALANCES_AT, moments.as_bytes());
+        let told: Vec<BalanceAt> = world.ask(operation::GET_BALANCES_AT, moments.as_bytes());
         let expected = naive_balance(world, account, timestamp);
         assert_eq!(told, expected.into_iter().collect::<Vec<_>>());
         let filter = SumsFilter {
@@ -147,7 +137,7 @@ pub(crate) fn check_world(world: &World, mut dice: impl FnMut(u64) -> u64) {
 fn all_pages(world: &World, mut filter: SumsFilter) -> Vec<AccountSums> {
     let mut all = Vec::new();
     loop {
-        let page: Vec<AccountSums> = ask(world, operation::GET_ACCOUNT_SUMS, filter.as_bytes());
+        let page: Vec<AccountSums> = world.ask(operation::GET_ACCOUNT_SUMS, filter.as_bytes());
         let next = page.last().map_or(0, |record| record.next.get());
         all.extend(page.into_iter().map(|record| AccountSums {
             next: 0.into(),
@@ -164,19 +154,18 @@ fn all_pages(world: &World, mut filter: SumsFilter) -> Vec<AccountSums> {
 #[test]
 fn an_account_is_told_as_it_was() {
     let mut world = World::new(ROOMY);
-    let accounts = [account("account 1"), account("account 2")];
-    world.apply(operation::CREATE_ACCOUNTS, accounts.as_bytes());
+    world.create_accounts(&["account 1", "account 2"]);
     for (second, line) in [
         (10, "transfer 1 1->2 5"),
         (20, "transfer 2 1->2 7 pending timeout=5"),
         (40, "transfer 3 2->1 1"),
     ] {
         world.time = second * 1_000_000_000;
-        world.apply(operation::CREATE_TRANSFERS, transfer(line).as_bytes());
+        world.create_transfers(&[line]);
     }
     let at = |second: u64| {
         let moments = [moment(1, second * 1_000_000_000)];
-        let told: Vec<BalanceAt> = ask(&world, operation::GET_BALANCES_AT, moments.as_bytes());
+        let told: Vec<BalanceAt> = world.ask(operation::GET_BALANCES_AT, moments.as_bytes());
         told.first().map(|b| {
             (
                 b.debits_pending.get(),
@@ -193,7 +182,8 @@ fn an_account_is_told_as_it_was() {
     assert_eq!(at(41), Some((0, 5, 1)));
     assert_eq!(at(0), Some((0, 5, 1)));
     let early = [moment(1, 1)];
-    assert!(ask::<BalanceAt>(&world, operation::GET_BALANCES_AT, early.as_bytes()).is_empty());
+    let found: Vec<BalanceAt> = world.ask(operation::GET_BALANCES_AT, early.as_bytes());
+    assert!(found.is_empty());
     let many = vec![0; (MOMENTS_MAX + 1) * 32];
     assert_eq!(
         world.ledger.admit(operation::GET_BALANCES_AT, &many),
@@ -204,8 +194,7 @@ fn an_account_is_told_as_it_was() {
 #[test]
 fn sums_are_told_by_period() {
     let mut world = World::new(ROOMY);
-    let accounts = [account("account 1"), account("account 2")];
-    world.apply(operation::CREATE_ACCOUNTS, accounts.as_bytes());
+    world.create_accounts(&["account 1", "account 2"]);
     for (second, line) in [
         (10, "transfer 1 1->2 5"),
         (11, "transfer 2 1->2 7 pending"),
@@ -214,7 +203,7 @@ fn sums_are_told_by_period() {
         (39, "transfer 5 1->9 3"),
     ] {
         world.time = second * 1_000_000_000;
-        world.apply(operation::CREATE_TRANSFERS, transfer(line).as_bytes());
+        world.create_transfers(&[line]);
     }
     let filter = SumsFilter {
         account_id: 1.into(),
@@ -222,7 +211,7 @@ fn sums_are_told_by_period() {
         limit: 10.into(),
         ..SumsFilter::new_zeroed()
     };
-    let told: Vec<AccountSums> = ask(&world, operation::GET_ACCOUNT_SUMS, filter.as_bytes());
+    let told: Vec<AccountSums> = world.ask(operation::GET_ACCOUNT_SUMS, filter.as_bytes());
     let numbers = |s: &AccountSums| {
         (
             (s.debits_count.get(), s.debits_posted.get()),
@@ -247,8 +236,7 @@ fn sums_are_told_by_period() {
             ..filter
         },
     ] {
-        assert!(
-            ask::<AccountSums>(&world, operation::GET_ACCOUNT_SUMS, broken.as_bytes()).is_empty()
-        );
+        let found: Vec<AccountSums> = world.ask(operation::GET_ACCOUNT_SUMS, broken.as_bytes());
+        assert!(found.is_empty());
     }
 }

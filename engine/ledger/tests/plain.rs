@@ -6,25 +6,16 @@ use ledger::ledger::Ledger;
 use ledger::limits::Limits;
 use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transfer::{Transfer, TransferFlags};
-use raft::ids::Index;
-use raft::state_machine::{Command, StateMachine};
+use raft::state_machine::StateMachine;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 use std::collections::BTreeSet;
 use zerocopy::{FromBytes, IntoBytes};
 
+use crate::commands::{command, execute, reply_to, take_snapshot};
+
 fn apply(ledger: &mut Ledger, index: u64, operation: u8, payload: &[u8]) -> Vec<u8> {
-    let (mut reply, time) = (Vec::new(), index << 20);
-    ledger.apply(
-        Command {
-            index: Index(index),
-            time,
-            operation,
-            payload,
-        },
-        &mut reply,
-    );
-    reply
+    execute(ledger, command(index, index << 20, operation, payload))
 }
 
 /// Returns a plain transfer, which in one case of ten has something that makes it special.
@@ -114,20 +105,14 @@ fn transfers_have_the_same_effects_together_as_one_by_one() {
                 "seed {seed}, entry {index}"
             );
             let ids = Vec::from_iter(events.iter().map(|one| one.id));
-            let [mut one, mut other] = [Vec::new(), Vec::new()];
-            together.query(LOOKUP_TRANSFERS, ids.as_bytes(), &mut one);
-            alone.query(LOOKUP_TRANSFERS, ids.as_bytes(), &mut other);
+            let lookup = |ledger: &Ledger| reply_to(ledger, LOOKUP_TRANSFERS, ids.as_bytes());
+            let (one, other) = (lookup(&together), lookup(&alone));
             assert!(one == other, "seed {seed}, entry {index}");
             let results = <[CreateResult]>::ref_from_bytes(&replies[0]).expect("whole results");
             statuses.extend(results.iter().map(|result| result.status.get()));
         }
         // A snapshot has every row with its balances.
-        let [one, other] = [together, alone].map(|mut ledger| {
-            let mut bytes = Vec::new();
-            assert!(ledger.begin_snapshot());
-            while !ledger.next_snapshot_piece(1 << 20, &mut bytes) {}
-            bytes
-        });
+        let [one, other] = [together, alone].map(|mut ledger| take_snapshot(&mut ledger, 1 << 20));
         assert!(one == other, "seed {seed}");
     }
     assert!(

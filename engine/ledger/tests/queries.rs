@@ -7,11 +7,10 @@ use ledger::instruction::operation;
 use ledger::ledger::Ledger;
 use ledger::limits::{Limits, RESULTS_MAX};
 use ledger::transfer::{Transfer, TransferFlags};
-use raft::ids::Index;
-use raft::state_machine::{Command, StateMachine};
-use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
+use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
 
-use crate::script::{World, account, accounts_body, results, transfer, transfers_body};
+use crate::commands::{command, execute, query};
+use crate::script::{World, results};
 
 const TRANSFERS: u64 = 14_000;
 const ACCOUNTS: u128 = 50;
@@ -39,16 +38,8 @@ fn past() -> Past {
     let mut index = 0;
     let mut apply = |operation, payload: &[u8]| {
         index += 1;
-        let mut reply = Vec::new();
-        ledger.apply(
-            Command {
-                index: Index(index),
-                time: index * 1_000_000,
-                operation,
-                payload,
-            },
-            &mut reply,
-        );
+        let command = command(index, index * 1_000_000, operation, payload);
+        let reply = execute(&mut ledger, command);
         results(&reply)
             .iter()
             .map(|result| result.timestamp.get())
@@ -132,18 +123,8 @@ fn made(n: u64) -> Transfer {
 }
 
 impl Past {
-    fn ask<T: FromBytes + Immutable + KnownLayout + Copy>(
-        &self,
-        operation: u8,
-        filter: &(impl IntoBytes + Immutable),
-    ) -> Vec<T> {
-        let mut reply = Vec::new();
-        self.ledger.query(operation, filter.as_bytes(), &mut reply);
-        assert_eq!(reply.len() % size_of::<T>(), 0);
-        reply
-            .chunks(size_of::<T>())
-            .map(|row| T::read_from_bytes(row).expect("a whole row"))
-            .collect()
+    fn ask<T: FromBytes>(&self, operation: u8, filter: &(impl IntoBytes + Immutable)) -> Vec<T> {
+        query(&self.ledger, operation, filter.as_bytes())
     }
 }
 
@@ -151,11 +132,11 @@ impl Past {
 fn cut<T>(
     rows: impl Iterator<Item = T>,
     time: impl Fn(&T) -> u64,
-    min: u64,
-    max: u64,
+    period: (u64, u64),
     reversed: bool,
     limit: u32,
 ) -> Vec<T> {
+    let (min, max) = period;
     let mut rows: Vec<T> = rows
         .filter(|row| time(row) >= min && (max == 0 || time(row) <= max))
         .collect();
@@ -180,61 +161,38 @@ fn periods(past: &Past) -> Vec<(u64, u64)> {
     ]
 }
 
-fn account_filter(id: u128, flags: u32, (min, max): (u64, u64), limit: u32) -> AccountFilter {
+fn account_filter(id: u128, flags: u32, period: (u64, u64), limit: u32) -> AccountFilter {
     AccountFilter {
         account_id: id.into(),
-        timestamp_min: min.into(),
-        timestamp_max: max.into(),
+        timestamp_min: period.0.into(),
+        timestamp_max: period.1.into(),
         limit: limit.into(),
         flags: flags.into(),
         ..AccountFilter::new_zeroed()
     }
 }
 
-fn query_filter((min, max): (u64, u64), limit: u32) -> QueryFilter {
+fn query_filter(period: (u64, u64), limit: u32) -> QueryFilter {
     QueryFilter {
-        timestamp_min: min.into(),
-        timestamp_max: max.into(),
+        timestamp_min: period.0.into(),
+        timestamp_max: period.1.into(),
         limit: limit.into(),
         ..QueryFilter::new_zeroed()
-    }
-}
-
-trait Zeroed {
-    fn new_zeroed() -> Self;
-}
-
-impl<T: FromBytes> Zeroed for T {
-    fn new_zeroed() -> Self {
-        zerocopy::FromZeros::new_zeroed()
     }
 }
 
 #[test]
 fn lookups_leave_out_what_does_not_exist() {
     let mut world = World::new(crate::script::ROOMY);
-    let body = accounts_body(&["account 1", "account 2"]);
-    world.apply(operation::CREATE_ACCOUNTS, &body);
-    let body = transfers_body(&["transfer 1 1->2 3", "transfer 2 1->9 1"]);
-    world.apply(operation::CREATE_TRANSFERS, &body);
-    let mut reply = Vec::new();
-    let ids: Vec<u8> = [2_u128, 7, 0, 1, u128::MAX, 1]
-        .iter()
-        .flat_map(|id| id.to_le_bytes())
-        .collect();
-    world
-        .ledger
-        .query(operation::LOOKUP_ACCOUNTS, &ids, &mut reply);
-    let found = <[Account]>::ref_from_bytes(&reply).expect("whole accounts");
+    world.create_accounts(&["account 1", "account 2"]);
+    world.create_transfers(&["transfer 1 1->2 3", "transfer 2 1->9 1"]);
+    let ids = [2_u128, 7, 0, 1, u128::MAX, 1];
+    let found: Vec<Account> = world.ask(operation::LOOKUP_ACCOUNTS, ids.as_bytes());
     assert_eq!(
         found.iter().map(|a| a.id.get()).collect::<Vec<_>>(),
         [2, 1, 1]
     );
-    reply.clear();
-    world
-        .ledger
-        .query(operation::LOOKUP_TRANSFERS, &ids, &mut reply);
-    let found = <[Transfer]>::ref_from_bytes(&reply).expect("whole transfers");
+    let found: Vec<Transfer> = world.ask(operation::LOOKUP_TRANSFERS, ids.as_bytes());
     assert_eq!(found.iter().map(|t| t.id.get()).collect::<Vec<_>>(), [1, 1]);
     assert_eq!(found[0].amount.get(), 3);
 }
@@ -257,7 +215,7 @@ fn transfers_and_balances_of_an_account() {
                     };
                     let time = |t: &&Transfer| t.timestamp.get();
                     let all = past.transfers.iter().filter(matches);
-                    let expected = cut(all, time, period.0, period.1, reversed, limit);
+                    let expected = cut(all, time, period, reversed, limit);
                     let found: Vec<Transfer> = past.ask(operation::GET_ACCOUNT_TRANSFERS, &filter);
                     assert_eq!(found.iter().collect::<Vec<_>>(), expected, "{filter:?}");
 
@@ -329,14 +287,7 @@ fn transfers_by_their_fields() {
                         && (ledger == 0 || t.ledger == ledger)
                 };
                 let all = past.transfers.iter().filter(matches);
-                let expected = cut(
-                    all,
-                    |t| t.timestamp.get(),
-                    period.0,
-                    period.1,
-                    reversed,
-                    limit,
-                );
+                let expected = cut(all, |t| t.timestamp.get(), period, reversed, limit);
                 let found: Vec<Transfer> = past.ask(operation::QUERY_TRANSFERS, &filter);
                 assert_eq!(found.iter().collect::<Vec<_>>(), expected, "{filter:?}");
             }
@@ -370,7 +321,7 @@ fn transfers_by_their_amount() {
                     && (ledger == 0 || t.ledger == ledger)
             };
             let all = past.transfers.iter().filter(matches);
-            let expected = cut(all, |t| t.timestamp.get(), 0, 0, reversed, 50);
+            let expected = cut(all, |t| t.timestamp.get(), (0, 0), reversed, 50);
             let found: Vec<Transfer> = past.ask(operation::FIND_TRANSFERS, &filter);
             assert_eq!(found.iter().collect::<Vec<_>>(), expected, "{filter:?}");
         }
@@ -406,7 +357,7 @@ fn accounts_by_their_fields() {
                         && (code == 0 || a.code == code)
                 };
                 let all = past.accounts.iter().filter(matches);
-                let expected = cut(all, |a| a.timestamp.get(), min, max, reversed, limit);
+                let expected = cut(all, |a| a.timestamp.get(), (min, max), reversed, limit);
                 let found: Vec<Account> = past.ask(operation::QUERY_ACCOUNTS, &filter);
                 assert_eq!(found.iter().collect::<Vec<_>>(), expected, "{filter:?}");
             }
@@ -500,14 +451,9 @@ fn a_filter_that_breaks_a_rule_selects_nothing() {
 
 /// Returns the pending and posted debits of account 1 after each of its transfers.
 fn debits_of_1(world: &World) -> Vec<(u128, u128)> {
-    let mut reply = Vec::new();
     let filter = account_filter(1, 3, (0, 0), 10);
-    world.ledger.query(
-        operation::GET_ACCOUNT_BALANCES,
-        filter.as_bytes(),
-        &mut reply,
-    );
-    let balances = <[AccountBalance]>::ref_from_bytes(&reply).expect("whole balances");
+    let balances: Vec<AccountBalance> =
+        world.ask(operation::GET_ACCOUNT_BALANCES, filter.as_bytes());
     balances
         .iter()
         .map(|b| (b.debits_pending.get(), b.debits_posted.get()))
@@ -516,24 +462,17 @@ fn debits_of_1(world: &World) -> Vec<(u128, u128)> {
 
 fn world_with_history() -> World {
     let mut world = World::new(crate::script::ROOMY);
-    let accounts = ["account 1 history", "account 2 history"].map(account);
-    world.apply(operation::CREATE_ACCOUNTS, accounts.as_bytes());
+    world.create_accounts(&["account 1 history", "account 2 history"]);
     world
 }
 
 #[test]
 fn an_expiry_leaves_no_trace_in_the_history() {
     let mut world = world_with_history();
-    world.apply(
-        operation::CREATE_TRANSFERS,
-        transfer("transfer 1 1->2 5 pending timeout=1").as_bytes(),
-    );
+    world.create_transfers(&["transfer 1 1->2 5 pending timeout=1"]);
     world.time = 60_000_000_000;
     world.apply(operation::PULSE, &[]);
-    world.apply(
-        operation::CREATE_TRANSFERS,
-        transfer("transfer 2 1->2 3").as_bytes(),
-    );
+    world.create_transfers(&["transfer 2 1->2 3"]);
     assert_eq!(debits_of_1(&world), [(5, 0), (0, 3)]);
 }
 
@@ -547,6 +486,6 @@ fn a_broken_chain_leaves_no_trace_in_the_history() {
         "transfer 4 1->9 5",
         "transfer 5 1->2 7",
     ];
-    world.apply(operation::CREATE_TRANSFERS, &transfers_body(&lines));
+    world.create_transfers(&lines);
     assert_eq!(debits_of_1(&world), [(0, 5), (0, 12)]);
 }

@@ -12,8 +12,7 @@ use ledger::status::{CreateTransferStatus, PutRulesStatus};
 use ledger::transaction::{Context, Reserve, Resolve};
 use ledger::transfer::{Transfer, TransferFlags};
 use raft::caller::{Caller, NAMED};
-use raft::ids::Index;
-use raft::state_machine::{Command, StateMachine};
+use raft::state_machine::StateMachine;
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 use rules::calendar::{Calendar, Every};
@@ -28,6 +27,7 @@ use rules::zone::Zone;
 use zerocopy::IntoBytes;
 
 use crate::aged::Aged;
+use crate::commands::command;
 use crate::differential::Dice;
 use crate::rules_model::{DAY, Model, SECOND, SUMMER_ENDS, Verdict};
 use crate::script::results;
@@ -261,12 +261,7 @@ impl Run {
 
     fn send(&mut self, client: &str, operation: u8, body: &[u8]) -> Vec<u32> {
         let payload = &Caller::new(client).expect("a name").name(operation, body);
-        let reply = self.twin.apply(Command {
-            index: Index(1),
-            time: self.now,
-            operation: NAMED,
-            payload,
-        });
+        let reply = self.twin.apply(command(1, self.now, NAMED, payload));
         if let Some(aged) = &mut self.aged {
             aged.propose(self.now, NAMED, payload)
                 .expect("the store is there");
@@ -387,7 +382,8 @@ impl Run {
     }
 }
 
-fn check_explanation(mut reply: &[u8], (id, client, version, verdict): Refused) {
+fn check_explanation(mut reply: &[u8], refused: Refused) {
+    let (id, client, version, verdict) = refused;
     let record = Record::take(&mut reply).unwrap_or_else(|| panic!("{id} has no explanation"));
     let entry = record.entry().expect("it is valid");
     let Event::Refusal(refusal) = entry.event else {
@@ -656,12 +652,7 @@ fn a_chain_records_the_releases_of_its_reservation_whatever_is_marked_since() {
     };
     let apply = |run: &mut Run, operation, body: &[u8]| {
         let payload = &Caller::LOCAL.name(operation, body);
-        run.twin.apply(Command {
-            index: Index(1),
-            time: run.now,
-            operation: NAMED,
-            payload,
-        });
+        run.twin.apply(command(1, run.now, NAMED, payload));
     };
     amend(&mut run, Subject::Mark, 50, 100);
     let holds = [(1, 100), (2, 101)]

@@ -28,10 +28,10 @@ use ledger::ledger::Ledger;
 use ledger::limits::{Limits, SAFE_RETRIES_LEVEL};
 use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus, CreditLimitStatus};
 use ledger::transfer::{Transfer, TransferFlags};
-use raft::ids::Index;
-use raft::state_machine::{Command, StateMachine};
+use raft::state_machine::StateMachine;
 use zerocopy::{FromBytes, IntoBytes};
 
+use crate::commands::{command, execute, records, reply_to};
 use crate::reference::Model;
 use crate::twin::Twin;
 
@@ -101,6 +101,18 @@ impl World {
         }
     }
 
+    /// Creates the accounts that these script lines describe, in one command.
+    #[track_caller]
+    pub(crate) fn create_accounts(&mut self, lines: &[&str]) {
+        self.apply(operation::CREATE_ACCOUNTS, &accounts_body(lines));
+    }
+
+    /// Creates the transfers that these script lines describe, in one command.
+    #[track_caller]
+    pub(crate) fn create_transfers(&mut self, lines: &[&str]) {
+        self.apply(operation::CREATE_TRANSFERS, &transfers_body(lines));
+    }
+
     /// Raises the ledgers and the model to level 5.
     pub(crate) fn upgrade(&mut self) {
         self.ledger.raise(SAFE_RETRIES_LEVEL);
@@ -113,14 +125,8 @@ impl World {
     #[track_caller]
     pub(crate) fn apply(&mut self, operation: u8, body: &[u8]) -> Vec<u8> {
         self.index += 1;
-        let command = Command {
-            index: Index(self.index),
-            time: self.time,
-            operation,
-            payload: body,
-        };
-        let mut reply = Vec::new();
-        self.ledger.apply(command, &mut reply);
+        let command = command(self.index, self.time, operation, body);
+        let reply = execute(&mut self.ledger, command);
         assert_eq!(self.twin.apply(command), reply, "the twin's reply");
         assert_eq!(self.twin.ledger.digest(), self.ledger.digest());
         let before = self.model.changes().len();
@@ -152,13 +158,13 @@ impl World {
         reply
     }
 
-    /// Queries both ledgers, whose answers must be the same.
+    /// Queries both ledgers, whose replies must be the same, and returns the records of the reply.
     #[track_caller]
-    pub(crate) fn ask(&self, operation: u8, body: &[u8], reply: &mut Vec<u8>) {
-        self.ledger.query(operation, body, reply);
-        let mut other = Vec::new();
-        self.twin.ledger.query(operation, body, &mut other);
-        assert!(*reply == other, "operation {operation} of the twin");
+    pub(crate) fn ask<T: FromBytes>(&self, operation: u8, body: &[u8]) -> Vec<T> {
+        let reply = reply_to(&self.ledger, operation, body);
+        let other = reply_to(&self.twin.ledger, operation, body);
+        assert!(reply == other, "operation {operation} of the twin");
+        records(&reply)
     }
 
     /// Returns up to `limit` changes from the given sequence number and timestamp on.
@@ -169,12 +175,7 @@ impl World {
             limit: limit.into(),
             reserved: [0; 44],
         };
-        let mut reply = Vec::new();
-        self.ask(operation::GET_CHANGES, filter.as_bytes(), &mut reply);
-        reply
-            .chunks(size_of::<Change>())
-            .map(|change| Change::read_from_bytes(change).expect("a change has 400 bytes"))
-            .collect()
+        self.ask(operation::GET_CHANGES, filter.as_bytes())
     }
 
     #[track_caller]
@@ -186,15 +187,11 @@ impl World {
     }
 
     pub(crate) fn account(&self, id: u128) -> Option<Account> {
-        let mut reply = Vec::new();
-        self.ask(operation::LOOKUP_ACCOUNTS, &id.to_le_bytes(), &mut reply);
-        Account::read_from_bytes(&reply).ok()
+        self.ask(operation::LOOKUP_ACCOUNTS, id.as_bytes()).pop()
     }
 
     pub(crate) fn transfer(&self, id: u128) -> Option<Transfer> {
-        let mut reply = Vec::new();
-        self.ask(operation::LOOKUP_TRANSFERS, &id.to_le_bytes(), &mut reply);
-        Transfer::read_from_bytes(&reply).ok()
+        self.ask(operation::LOOKUP_TRANSFERS, id.as_bytes()).pop()
     }
 
     #[track_caller]
@@ -206,14 +203,18 @@ impl World {
         let account = self
             .account(numbers[0])
             .unwrap_or_else(|| panic!("no account: {line}"));
-        let is = [
-            account.debits_pending.get(),
-            account.debits_posted.get(),
-            account.credits_pending.get(),
-            account.credits_posted.get(),
-        ];
-        assert_eq!(is, numbers[1..], "{line}");
+        assert_eq!(balances(&account), numbers[1..], "{line}");
     }
+}
+
+/// Returns an account's pending debits, posted debits, pending credits and posted credits.
+pub(crate) fn balances(account: &Account) -> [u128; 4] {
+    [
+        account.debits_pending.get(),
+        account.debits_posted.get(),
+        account.credits_pending.get(),
+        account.credits_posted.get(),
+    ]
 }
 
 /// Parses the reply to a create request into its results.

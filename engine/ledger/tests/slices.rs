@@ -1,7 +1,6 @@
 //! Tests that every read can be cut into small slices, and still gives the answer of one moment.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use ledger::account::{Account, AccountFlags};
 use ledger::change::{ChangeEventsFilter, ChangesFilter};
@@ -14,10 +13,12 @@ use ledger::period::{Moment, SumsFilter};
 use ledger::transaction::{OpenFilter, Reserve, Resolve, number, reservation_id};
 use ledger::transfer::{Transfer, TransferFlags};
 use raft::ids::Index;
-use raft::state_machine::{Command, QueryProgress, QuerySlice, StateMachine};
+use raft::state_machine::{QueryProgress, QuerySlice, StateMachine};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 use zerocopy::{FromZeros, IntoBytes};
+
+use crate::commands::{attach_due, attach_next, command, execute, reply_to};
 
 /// The number of transactions that a bank may begin.
 const TRANSACTIONS: u64 = 60;
@@ -77,14 +78,9 @@ impl Bank {
 
     fn apply(&mut self, operation: u8, payload: &[u8]) {
         self.index += 1;
-        let command = Command {
-            index: Index(self.index),
-            time: self.index * 100_000_000,
-            operation,
-            payload,
-        };
+        let command = command(self.index, self.index * 100_000_000, operation, payload);
         assert!(self.ledger.admit(operation, payload).is_ok(), "{operation}");
-        self.ledger.apply(command, &mut Vec::new());
+        execute(&mut self.ledger, command);
     }
 
     fn open_accounts(&mut self, count: u64) {
@@ -175,20 +171,9 @@ impl Bank {
         match self.below(16) {
             0 => _ = self.ledger.begin_snapshot(),
             1 => self.ledger.abandon_snapshot(),
-            2..12 => _ = self.write_chapter(),
+            2..12 => _ = attach_next(&mut self.ledger, 1 << 20),
             _ => {}
         }
-    }
-
-    fn write_chapter(&mut self) -> bool {
-        let Some(due) = self.ledger.due_chapter() else {
-            return false;
-        };
-        let mut bytes = Vec::new();
-        while !self.ledger.next_chapter_piece(1 << 20, &mut bytes) {}
-        let attached = self.ledger.attach_chapter(due, Arc::new(bytes));
-        attached.expect("its own chapter");
-        true
     }
 
     /// Returns a random body for a read operation.
@@ -265,8 +250,7 @@ impl Bank {
     }
 
     fn answer(&self, read: &Read) -> (Index, Vec<u8>) {
-        let mut reply = Vec::new();
-        self.ledger.query(read.operation, &read.body, &mut reply);
+        let reply = reply_to(&self.ledger, read.operation, &read.body);
         (Index(self.index), reply)
     }
 }
@@ -358,7 +342,7 @@ fn a_step_of_a_search_that_finds_nothing_reads_a_bounded_number_of_rows() {
         };
         let transfers: Vec<Transfer> = (1..=ROWS).map(transfer).collect();
         bank.apply(op::CREATE_TRANSFERS, transfers.as_bytes());
-        while bank.write_chapter() {}
+        attach_due(&mut bank.ledger, 1 << 20);
         let mut account = AccountFilter::new_zeroed();
         (account.account_id, account.code) = (1.into(), 9.into());
         (account.limit, account.flags) = (1.into(), 3.into());

@@ -16,10 +16,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ledger::ledger::Ledger;
 use ledger::limits::{Limits, SAFE_RETRIES_LEVEL, SPARSE_LEVEL};
-use raft::ids::Index;
 use raft::state_machine::{Command, StateMachine};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
+
+use crate::commands::{apply, attach_next, execute};
 
 /// The command time from which a ledger is at level 1 and packs its chapters.
 const RAISED_AT: u64 = 2_000_000_000;
@@ -49,6 +50,7 @@ struct Later {
 }
 
 /// A snapshot that is being written, with the commands applied since it began.
+#[derive(Default)]
 struct Taking {
     bytes: Vec<u8>,
     since: Vec<Later>,
@@ -115,9 +117,8 @@ impl Twin {
 
     /// Applies a command, and then takes a random number of steps of chapter and snapshot writing.
     pub(crate) fn apply(&mut self, command: Command<'_>) -> Vec<u8> {
-        let mut reply = Vec::new();
         raise(&mut self.ledger, command.time);
-        self.ledger.apply(command, &mut reply);
+        let reply = execute(&mut self.ledger, command);
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.since.push(Later {
                 time: command.time,
@@ -144,10 +145,7 @@ impl Twin {
             // Occasionally restart the snapshot in the middle of a chapter, as if the previous one
             // had been lost before it was durable.
             self.ledger.begin_snapshot();
-            self.snapshot = Some(Taking {
-                bytes: Vec::new(),
-                since: Vec::new(),
-            });
+            self.snapshot = Some(Taking::default());
         }
         if last {
             let bytes = Arc::new(core::mem::take(&mut self.chapter));
@@ -163,10 +161,7 @@ impl Twin {
     fn take_snapshot(&mut self) {
         if self.snapshot.is_none() && self.below(12) == 0 {
             assert!(self.ledger.begin_snapshot());
-            self.snapshot = Some(Taking {
-                bytes: Vec::new(),
-                since: Vec::new(),
-            });
+            self.snapshot = Some(Taking::default());
         }
         let budget = 1 + self.below(20_000);
         let Some(snapshot) = &mut self.snapshot else {
@@ -202,14 +197,8 @@ impl Twin {
         }
         other.end_restore().expect("everything is there");
         for later in &snapshot.since {
-            let command = Command {
-                index: Index(1),
-                time: later.time,
-                operation: later.operation,
-                payload: &later.payload,
-            };
-            raise(&mut other, command.time);
-            other.apply(command, &mut Vec::new());
+            raise(&mut other, later.time);
+            apply(&mut other, later.time, later.operation, &later.payload);
         }
         assert_eq!(
             other.digest(),
@@ -236,14 +225,10 @@ impl Twin {
         let mut number = 0;
         while let Some(due) = other.due_chapter() {
             assert_eq!(due, number);
-            let mut bytes = Vec::new();
-            while !other.next_chapter_piece(1 << 20, &mut bytes) {}
+            let bytes = attach_next(other, 1 << 20).expect("it is due");
             if let Some(own) = self.chapters.get(number as usize) {
                 assert!(**own == bytes, "chapter {number} differs");
             }
-            other
-                .attach_chapter(due, Arc::new(bytes))
-                .expect("its own chapter");
             number += 1;
         }
         assert!(number >= self.chapters.len() as u64);

@@ -28,7 +28,7 @@ const CRATES: [Layers; 4] = [
     Layers {
         root: "engine/ledger/src/",
         order: "records memory chapter volumes tables execute query legacy persist operations instruction seen \
-                ledger long_books old_names",
+                ledger commands long_books old_names",
         exempts_tests: true,
     },
     Layers {

@@ -125,7 +125,8 @@ impl Holdings {
     pub(super) async fn update(
         &mut self,
         store: &Store,
-        (mark, time): (Mark, u64),
+        mark: Mark,
+        time: u64,
         snapshot_at: u64,
     ) -> Result<(), ObjectError> {
         let is_awaited = snapshot_at > self.highest_seen;

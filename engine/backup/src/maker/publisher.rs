@@ -168,7 +168,7 @@ async fn look(
     run_all(all.map(|(nth, (group, mark))| async move {
         let snapshot_at = shared.snapshots_at[nth].get();
         group
-            .update(&shared.store, (*mark, draft.moment.time), snapshot_at)
+            .update(&shared.store, *mark, draft.moment.time, snapshot_at)
             .await?;
         shared.summaries[nth].set(Some(group.summary()));
         Ok(())

@@ -17,7 +17,7 @@ use backup::state::State;
 use cold::jobs::publish::{Change, Publish};
 use cold::jobs::upload::Upload;
 use cold::manifest::{Manifest, Retention, Stored};
-use cold::name::{ContentHash, Segment};
+use cold::name::Segment;
 use cold::store::memory::Memory;
 use cold::store::{Busy, Ended, ObjectStore, StoreError, Task};
 use ledger::Ledger;
@@ -25,11 +25,13 @@ use ledger::account::Account;
 use ledger::instruction::operation as op;
 use ledger::limits::Limits;
 use raft::ids::Index;
-use raft::state_machine::{Admission, Command, StateMachine};
-use sealed::{Entry, SegmentSpec, SegmentWriter, Taken};
+use raft::state_machine::{Admission, StateMachine};
+use sealed::Entry;
 use transaction::Ask;
 use zerocopy::IntoBytes;
 
+use crate::commands::{command, execute, restore_pieces, take_snapshot};
+use crate::history::seal;
 use crate::simulated_time::EPOCH;
 
 pub(super) const SECOND: u64 = 1_000_000_000;
@@ -86,27 +88,14 @@ impl Group {
     pub(super) fn apply(&mut self, time: u64, operation: u8, payload: &[u8]) -> Vec<u8> {
         let first = self.ledger.first_timestamp(time, operation, payload);
         self.log.push((first, payload.to_vec()));
-        let (index, mut reply) = (Index(self.log.len() as u64), Vec::new());
-        self.ledger.apply(
-            Command {
-                index,
-                time,
-                operation,
-                payload,
-            },
-            &mut reply,
-        );
-        reply
+        let index = self.log.len() as u64;
+        execute(&mut self.ledger, command(index, time, operation, payload))
     }
 
     /// Loads a snapshot of its own state, as after a restart.
     pub(super) fn restart(&mut self) {
-        let mut snapshot = Vec::new();
-        assert!(self.ledger.begin_snapshot());
-        while !self.ledger.next_snapshot_piece(1 << 20, &mut snapshot) {}
-        self.ledger.begin_restore();
-        self.ledger.restore_piece(&snapshot).unwrap();
-        self.ledger.end_restore().unwrap();
+        let snapshot = take_snapshot(&mut self.ledger, 1 << 20);
+        restore_pieces(&mut self.ledger, &[], [&snapshot[..]]).unwrap();
     }
 
     /// Returns the sealed segment with the entries that are not stored, up to the newest mark.
@@ -115,34 +104,19 @@ impl Group {
         if first > last {
             return None;
         }
-        let mut writer = SegmentWriter::new(SegmentSpec::new(7, group), first).unwrap();
-        let mut file = Vec::new();
-        for index in first..=last {
+        let entries = (first..=last).map(|index: u64| {
             let (time, payload) = &self.log[index as usize - 1];
             let payload_crc = crc32fast::hash(payload);
-            let entry = Entry {
+            Entry {
                 index,
                 term: 1,
                 time: *time,
                 head: &[],
                 payload,
                 payload_crc,
-            };
-            while writer.append(&entry, 1 << 16, &mut file).unwrap() == Taken::Part {}
-        }
-        while !writer.finish(1 << 16, &mut file).unwrap() {}
-        let (bytes, hash) = (file.len() as u64, ContentHash::of(&file));
-        Some((
-            Segment {
-                group,
-                first,
-                last,
-                bytes,
-                hash,
-                copy: 0,
-            },
-            file,
-        ))
+            }
+        });
+        Some(seal(7, group, &Vec::from_iter(entries)))
     }
 }
 

@@ -76,7 +76,7 @@ impl Books {
                 S::AccountNotFound,
             );
             self.rules
-                .deny(subject, &facts, (right, ledger), status.number());
+                .deny(subject, &facts, right, ledger, status.number());
             return Err(status);
         }
         if ledger != event.ledger.get() {
@@ -106,7 +106,8 @@ impl Books {
             (self.rules).deny(
                 change.subject,
                 &facts,
-                (right, 0),
+                right,
+                0,
                 S::AccountNotFound.number(),
             );
             return Err(S::AccountNotFound);

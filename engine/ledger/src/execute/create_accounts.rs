@@ -64,7 +64,8 @@ impl Creation for AccountCreation<'_> {
             (self.books.rules).deny(
                 Subject::Account,
                 &facts,
-                (Right::Open, ledger),
+                Right::Open,
+                ledger,
                 status.number(),
             );
             return Outcome {

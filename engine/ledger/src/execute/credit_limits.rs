@@ -187,12 +187,7 @@ impl Books {
                 event.amount.get(),
             );
             let status = CreditLimitStatus::AccountNotFound.number();
-            (self.rules).deny(
-                Subject::CreditLimit,
-                &facts,
-                (Right::Credit, ledger),
-                status,
-            );
+            (self.rules).deny(Subject::CreditLimit, &facts, Right::Credit, ledger, status);
             self.record_refusal(digest, at);
         }
     }

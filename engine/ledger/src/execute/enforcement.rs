@@ -174,8 +174,8 @@ impl Books {
         };
         if let Some(refusal) = acting.refusal.take() {
             let (caller, has_new_key) = (acting.caller, self.is_new_key(&refusal));
-            let judged = (caller.as_str(), self.rules.version());
-            self.append_refusal(digest, at, judged, refusal, has_new_key);
+            let (caller, version) = (caller.as_str(), self.rules.version());
+            self.append_refusal(digest, at, caller, version, refusal, has_new_key);
         }
     }
 
@@ -185,7 +185,8 @@ impl Books {
         &mut self,
         digest: &mut Digest,
         at: u64,
-        (caller, version): (&str, u64),
+        caller: &str,
+        version: u64,
         mut refusal: Box<Refusal>,
         has_new_key: bool,
     ) {
@@ -332,7 +333,8 @@ impl Regime {
         &mut self,
         subject: Subject,
         facts: &Facts,
-        (right, ledger): (Right, u32),
+        right: Right,
+        ledger: u32,
         status: u32,
     ) {
         self.explain(Refusal::new(

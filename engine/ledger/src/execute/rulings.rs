@@ -95,7 +95,8 @@ impl Books {
             (self.rules).deny(
                 Subject::Outgoing,
                 facts,
-                (Right::Pay, facts.ledger),
+                Right::Pay,
+                facts.ledger,
                 status.number(),
             );
             return Err(status);
@@ -175,8 +176,9 @@ impl Books {
         if let Some((refusal, fingerprint)) = ruling.refusal.take()
             && (head.reason[1], head.culprit.get()) == (head.objection[1], fingerprint)
         {
-            let judged = (ruling.caller.as_str(), ruling.version);
-            self.append_refusal(digest, at, judged, Box::new(refusal), ruling.has_new_key);
+            let (caller, version) = (ruling.caller.as_str(), ruling.version);
+            let refusal = Box::new(refusal);
+            self.append_refusal(digest, at, caller, version, refusal, ruling.has_new_key);
         }
     }
 

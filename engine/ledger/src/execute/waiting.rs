@@ -32,14 +32,14 @@ impl Books {
                 true => u64::MAX,
                 false => now.saturating_sub(TURN_NS),
             });
-        let chain = (chain_id(context.fingerprint.get()), since);
+        let chain = chain_id(context.fingerprint.get());
         let is_plain = is_plain(context, own);
         let transfers = own.iter().filter(|_| !context.has(Context::ACCOUNTS));
         let mut accounts = transfers
             .flat_map(|event| self.accounts_of(event))
             .chain([WHOLE_GROUP]);
         accounts.find(|account| {
-            waiters.ahead(*account, chain, is_plain, now) > 0
+            waiters.ahead(*account, chain, since, is_plain, now) > 0
                 && !self.transactions.has_stuck_payment(*account, now)
         })
     }
@@ -63,9 +63,9 @@ impl Books {
             .filter(|_| self.features.fair_waiting);
         let waiters = &mut self.transactions.waiters;
         let position = place.map_or(0, |(account, since)| {
-            let chain = (chain_id(context.fingerprint.get()), since);
-            let is_moving = waiters.add(account, chain, is_passive, now);
-            u32::from(is_moving) * (1 + waiters.ahead(account, chain, is_plain, now) as u32)
+            let chain = chain_id(context.fingerprint.get());
+            let is_moving = waiters.add(account, chain, since, is_passive, now);
+            u32::from(is_moving) * (1 + waiters.ahead(account, chain, since, is_plain, now) as u32)
         });
         Answer::new(State::Busy, now).because(position, HELD)
     }
@@ -82,11 +82,9 @@ impl Books {
     }
 
     /// Gives the event of a held write with this id a place in the line of an account.
-    pub(crate) fn hold_write(&mut self, (id, account): (u128, u128), now: u64) {
+    pub(crate) fn hold_write(&mut self, id: u128, account: u128, now: u64) {
         if self.features.fair_waiting {
-            self.transactions
-                .waiters
-                .add(account, (id, now), false, now);
+            self.transactions.waiters.add(account, id, now, false, now);
         }
     }
 

@@ -159,7 +159,9 @@ impl OldHistory for Ledger {
         let keeper = self.keeper.get_or_insert_with(|| Keeper::new(&old.reader));
         let horizon = ((old.rows() / volume_rows) as u64, old.horizon.seal.get());
         keeper.advance(
-            (chapters, horizon, &old.losses),
+            chapters,
+            horizon,
+            &old.losses,
             &mut old.reader,
             conditions,
             orders,

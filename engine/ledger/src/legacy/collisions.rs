@@ -130,13 +130,12 @@ impl Collisions {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::sync::Arc;
 
-    use raft::ids::Index;
-    use raft::state_machine::{Command, StateMachine};
+    use raft::state_machine::StateMachine;
     use zerocopy::IntoBytes;
 
     use crate::chapter::find_blocks::{Field, Key};
+    use crate::commands::{attach_due, command, execute};
     use crate::instruction::operation;
     use crate::ledger::Ledger;
     use crate::records::account::Account;
@@ -169,31 +168,12 @@ mod tests {
             ..Limits::default()
         };
         let mut ledger = Ledger::new(limits).expect("they are sound");
-        let accounts = [1_u128, 2].map(|id| Account {
-            id: id.into(),
-            ledger: 1.into(),
-            code: 1.into(),
-            ..Account::default()
-        });
-        let transfer = |id: &u128| Transfer {
-            id: (*id).into(),
-            debit_account_id: 1.into(),
-            credit_account_id: 2.into(),
-            amount: 1.into(),
-            ledger: 1.into(),
-            code: 1.into(),
-            ..Transfer::default()
-        };
+        let accounts = [1_u128, 2].map(|id| Account::new(id, 1, 1));
+        let transfer = |id: &u128| Transfer::new(*id, 1, 1).between(1, 2).with_amount(1);
         let mut index = 0;
         let mut apply = |ledger: &mut Ledger, operation, payload: &[u8]| {
             index += 1;
-            let command = Command {
-                index: Index(index),
-                time: index,
-                operation,
-                payload,
-            };
-            ledger.apply(command, &mut Vec::new());
+            execute(ledger, command(index, index, operation, payload));
         };
         apply(&mut ledger, operation::CREATE_ACCOUNTS, accounts.as_bytes());
         for ids in ids.chunks(1024) {
@@ -203,12 +183,7 @@ mod tests {
                 operation::CREATE_TRANSFERS,
                 transfers.as_bytes(),
             );
-            while let Some(due) = ledger.due_chapter() {
-                let mut bytes = Vec::new();
-                while !ledger.next_chapter_piece(1 << 16, &mut bytes) {}
-                let attached = ledger.attach_chapter(due, Arc::new(bytes));
-                attached.expect("its own chapter");
-            }
+            attach_due(&mut ledger, 1 << 16);
         }
         assert_eq!(ledger.chapters(), 1024 + 32 + 1);
         // Two more commands evict the ids from the in-memory indexes, so that lookups must use the

@@ -226,7 +226,7 @@ impl ChapterWriter {
         let events = <[EventRow]>::ref_from_bytes(&block).expect("whole rows at any address");
         let (shape, room) = (self.shape, &mut self.from.buffers.writing);
         let is_packed = self.from.is_packed;
-        let (least, largest) = widest!(room.enter(shape, (first, events), is_packed));
+        let (least, largest) = widest!(room.enter(shape, first, events, is_packed));
         self.footer.id_min = self.footer.id_min.get().min(least).into();
         self.footer.id_max = self.footer.id_max.get().max(largest).into();
         room.block = block;

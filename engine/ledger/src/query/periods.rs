@@ -20,14 +20,14 @@ use crate::tables::regime::Permit;
 /// Begins `get_balances_at`. An account that did not exist at the requested time is omitted from
 /// the reply.
 pub(crate) fn balances_at(books: &Books, permit: Permit) -> Box<dyn Cursor> {
-    let ends = (books.accounts.len(), books.transfers.len());
+    let (accounts, rows) = (books.accounts.len(), books.transfers.len());
     let (mut done, mut search) = (0, None);
     cursor(move |slice| {
         let moments = <[Moment]>::ref_from_bytes(slice.body).unwrap_or_default();
         for moment in moments.iter().skip(done) {
             search = search
                 .take()
-                .or_else(|| LastChange::of(slice.books, moment, ends, &permit));
+                .or_else(|| LastChange::of(slice.books, moment, accounts, rows, &permit));
             if search
                 .as_mut()
                 .is_some_and(|one| !one.advance(slice, moment))
@@ -60,7 +60,8 @@ impl LastChange {
     fn of(
         books: &Books,
         moment: &Moment,
-        (accounts, rows): (usize, usize),
+        accounts: usize,
+        rows: usize,
         permit: &Permit,
     ) -> Option<Self> {
         let row = books.accounts.find(moment.account_id.get())?;

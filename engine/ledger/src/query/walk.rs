@@ -59,7 +59,7 @@ impl Walk {
         let unmapped = table.chapter_set().first_row();
         let rows = (self.next() < unmapped).then(|| self.within(0..unmapped))?;
         let chapter =
-            (table.old().reader).first_with((rows.clone(), self.reversed), conditions, are_common);
+            (table.old().reader).first_with(rows.clone(), self.reversed, conditions, are_common);
         Some((
             chapter
                 .as_ref()

@@ -308,8 +308,11 @@ impl Books {
         malformed: RestoreError,
     ) -> Result<(), RestoreError> {
         self.transfers.end_restore(chapter_set);
-        let limits = (self.transfers.len(), self.accounts.len());
-        if !self.pendings.end_restore((free, open), limits, self.hasher) {
+        let (rows, accounts) = (self.transfers.len(), self.accounts.len());
+        if !self
+            .pendings
+            .end_restore(free, open, rows, accounts, self.hasher)
+        {
             return Err(malformed);
         }
         for promise in self.pendings.promises() {

@@ -187,11 +187,11 @@ impl ChapterSet {
 mod tests {
     use std::sync::Arc;
 
-    use raft::ids::Index;
-    use raft::state_machine::{Command, StateMachine};
+    use raft::state_machine::StateMachine;
     use zerocopy::IntoBytes;
 
     use super::*;
+    use crate::commands::{apply, attach_next};
     use crate::instruction::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
     use crate::ledger::Ledger;
     use crate::records::limits::{Limits, PACKING_LEVEL};
@@ -208,43 +208,18 @@ mod tests {
         };
         let mut ledger = Ledger::new(limits).expect("valid limits");
         ledger.raise(PACKING_LEVEL);
-        let accounts = [2, 3, 4, 5].map(|id: u32| Account {
-            id: u128::from(id).into(),
-            ledger: (id / 2).into(),
-            code: 1.into(),
-            ..Account::default()
-        });
+        let accounts = [2, 3, 4, 5].map(|id: u32| Account::new(id.into(), id / 2, 1));
         let transfers = (1..=5_000_u128).map(|id| {
             let kind = if id == 1_100 { 2 } else { 1 };
-            Transfer {
-                id: id.into(),
-                debit_account_id: (2 * kind).into(),
-                credit_account_id: (2 * kind + 1).into(),
-                amount: kind.into(),
-                ledger: (kind as u32).into(),
-                code: (kind as u16).into(),
-                ..Transfer::default()
-            }
+            Transfer::new(id, kind as u32, kind as u16)
+                .between(2 * kind, 2 * kind + 1)
+                .with_amount(kind)
         });
         let transfers: Vec<Transfer> = transfers.collect();
-        for (operation, payload) in [
-            (CREATE_ACCOUNTS, accounts.as_bytes()),
-            (CREATE_TRANSFERS, transfers.as_bytes()),
-        ] {
-            let (index, time) = (Index(1), 1);
-            ledger.apply(
-                Command {
-                    index,
-                    time,
-                    operation,
-                    payload,
-                },
-                &mut Vec::new(),
-            );
-        }
-        let mut bytes = Vec::new();
+        apply(&mut ledger, 1, CREATE_ACCOUNTS, accounts.as_bytes());
+        apply(&mut ledger, 1, CREATE_TRANSFERS, transfers.as_bytes());
         assert_eq!(ledger.due_chapter(), Some(0));
-        while !ledger.next_chapter_piece(1 << 20, &mut bytes) {}
+        let bytes = attach_next(&mut ledger, 1 << 20).expect("it is due");
         Chapter::open(Arc::new(bytes)).expect("its own chapter")
     }
 

@@ -485,8 +485,10 @@ impl Pendings {
     /// Returns false if the slots are inconsistent, or refer to rows or accounts that do not exist.
     pub(crate) fn end_restore(
         &mut self,
-        (free, open): (u32, u64),
-        (rows, accounts): (usize, usize),
+        free: u32,
+        open: u64,
+        rows: usize,
+        accounts: usize,
         hasher: IdHasher,
     ) -> bool {
         for slot in 0..self.places.len() {

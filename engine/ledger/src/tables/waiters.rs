@@ -97,7 +97,8 @@ impl Waiters {
     pub(crate) fn ahead(
         &self,
         account: u128,
-        (id, since): (u128, u64),
+        id: u128,
+        since: u64,
         is_plain: bool,
         now: u64,
     ) -> usize {
@@ -114,7 +115,8 @@ impl Waiters {
     pub(crate) fn add(
         &mut self,
         account: u128,
-        (id, since): (u128, u64),
+        id: u128,
+        since: u64,
         is_passive: bool,
         now: u64,
     ) -> bool {

@@ -50,9 +50,6 @@ const RETRY_NS: u64 = 1_000_000_000;
 /// The end of a volume of height 1, as the number of volumes up to there, and its true seal.
 pub(crate) type Seal = (u64, u128);
 
-/// The chapters of a ledger, the seal at its horizon, and its accepted losses.
-pub(crate) type History<'a> = (&'a ChapterSet, Seal, &'a Arc<Losses>);
-
 /// The facts about its ledger that the keeper needs.
 #[derive(Default)]
 struct View {
@@ -285,13 +282,15 @@ impl Keeper {
     /// Runs the tasks and the reader's loads as far as they get, and appends their orders.
     pub(crate) fn advance(
         &mut self,
-        history: History<'_>,
+        chapters: &ChapterSet,
+        horizon: Seal,
+        losses: &Arc<Losses>,
         reader: &mut Reader,
         conditions: &Conditions,
         orders: &mut Vec<(u64, u64, FileOrder)>,
     ) {
         let mut seen = None;
-        while let version = Some(self.show(history, reader, conditions))
+        while let version = Some(self.show(chapters, horizon, losses, reader, conditions))
             && version != seen
         {
             seen = version;
@@ -308,7 +307,9 @@ impl Keeper {
     /// Exchanges the news between the ledger and the tasks, and returns the version of their state.
     fn show(
         &mut self,
-        (chapters, horizon, losses): History<'_>,
+        chapters: &ChapterSet,
+        horizon: Seal,
+        losses: &Arc<Losses>,
         reader: &mut Reader,
         conditions: &Conditions,
     ) -> u64 {

@@ -217,7 +217,8 @@ impl Loader {
 
 impl Load {
     /// Puts the bytes into the cache, or returns `None` if they are not the whole and intact part.
-    fn take(&self, (file, first): Part, bytes: &[u8], owner: u64, cache: &mut Cache) -> Option<()> {
+    fn take(&self, part: Part, bytes: &[u8], owner: u64, cache: &mut Cache) -> Option<()> {
+        let (file, first) = part;
         match &self.wanted {
             Wanted::Head(seal) => {
                 let head = Head::parse(self.volume, bytes);

@@ -63,8 +63,10 @@ impl Piece {
     /// Sorts the entries in its first step, and appends pages in the others.
     pub(super) fn write(
         &mut self,
-        (volume, seal): (Volume, u128),
-        (table, number): (Table, u64),
+        volume: Volume,
+        seal: u128,
+        table: Table,
+        number: u64,
         budget: usize,
         to: &mut Vec<u8>,
     ) -> bool {
@@ -156,9 +158,10 @@ impl FirstVolume {
             self.read(file, &chapter);
             return false;
         }
-        let of = (self.head.volume, self.head.summary.seal.get());
+        let (volume, seal) = (self.head.volume, self.head.summary.seal.get());
         // An empty file fails every check, so nothing that rests on a damaged chapter is ever used.
-        self.damaged.is_some() || self.pieces[table as usize].write(of, (table, 0), budget, to)
+        self.damaged.is_some()
+            || self.pieces[table as usize].write(volume, seal, table, 0, budget, to)
     }
 
     /// Returns the head's file. Both tables must have been written.

@@ -108,12 +108,7 @@ impl<'a> OldChapter<'a> {
     }
 
     /// Returns the range between two neighbours in a table of offsets. The last one ends at `end`.
-    fn between(
-        &self,
-        (section, table): (usize, usize),
-        at: usize,
-        end: usize,
-    ) -> Option<Range<usize>> {
+    fn between(&self, section: usize, table: usize, at: usize, end: usize) -> Option<Range<usize>> {
         let first = table + at * size_of::<U32>();
         let last = self
             .section_bytes(section)
@@ -138,7 +133,7 @@ impl<'a> OldChapter<'a> {
             let table = self
                 .section_bytes(ROWS)
                 .checked_sub(PackedRows::starts_bytes(row_bits))?;
-            *bytes = self.bytes(ROWS, self.between((ROWS, table), key.1, table)?)?;
+            *bytes = self.bytes(ROWS, self.between(ROWS, table, key.1, table)?)?;
             bytes.extend_from_slice(&[0; SLACK]);
             *known = key;
         }
@@ -150,7 +145,7 @@ impl<'a> OldChapter<'a> {
     /// Returns the balances of both accounts after the row with this number.
     pub(crate) fn balances(&self, row: usize) -> Option<Both> {
         let (place, end) = (row - self.rows().start, self.section_bytes(BALANCES));
-        let part = self.between((BALANCE_STARTS, 0), place / STRIDE, end)?;
+        let part = self.between(BALANCE_STARTS, 0, place / STRIDE, end)?;
         balance_stream::read(place % STRIDE, &self.bytes(BALANCES, part)?, &[0; 4])
     }
 
@@ -162,7 +157,7 @@ impl<'a> OldChapter<'a> {
         let at = self.section_bytes(section).checked_sub(directory)? + slice * size_of::<U64>();
         let slice = U64::read_from_bytes(&self.bytes(section, at..at + size_of::<U64>())?).ok()?;
         let slice = slice.get() as usize;
-        let entries = self.between((section, slice), group, 0)?;
+        let entries = self.between(section, slice, group, 0)?;
         let at = |entry: usize| slice + (shape.slice_groups() + 1 + entry) * ENTRY_BYTES;
         Some(at(entries.start)..at(entries.end))
     }

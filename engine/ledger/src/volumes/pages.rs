@@ -24,7 +24,7 @@ pub(super) fn chapter_checksum(page: &[u8]) -> u32 {
 }
 
 /// Returns the checksum with which a page of a table ends.
-pub(super) fn table_checksum(seal: u128, (file, page): (u64, u64), content: &[u8]) -> [u8; 8] {
+pub(super) fn table_checksum(seal: u128, file: u64, page: u64, content: &[u8]) -> [u8; 8] {
     let place = [seal as u64, (seal >> 64) as u64, file, page].map(u64::to_le_bytes);
     xxh3_64_with_seed(content, xxh3_64(place.as_bytes())).to_le_bytes()
 }
@@ -45,7 +45,7 @@ impl Check {
         let is_intact = pages.all(|(number, page)| match self {
             Self::Table(seal) => {
                 let (content, checksum) = page.split_at(CONTENT_BYTES.min(page.len()));
-                table_checksum(*seal, (file, number), content) == checksum
+                table_checksum(*seal, file, number, content) == checksum
             }
             Self::Chapter(head, child) => {
                 head.page_checksum(*child, number) == Some(chapter_checksum(page))

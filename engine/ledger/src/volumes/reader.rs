@@ -212,8 +212,10 @@ impl Reader {
     /// Passes a page of a table to `look`, or misses it.
     fn table_page<T>(
         &self,
-        (volume, seal): (Volume, u128),
-        (file, number): (u64, usize),
+        volume: Volume,
+        seal: u128,
+        file: u64,
+        number: usize,
         look: impl FnOnce(&Page) -> T,
     ) -> Option<T> {
         let cache = self.cache.lock();
@@ -238,13 +240,10 @@ impl Reader {
             return 0;
         }
         let (piece, slot) = layout.place(key);
-        let (of, file) = (
-            (volume, summary.seal.get()),
-            volume.piece_file(table, piece),
-        );
+        let (seal, file) = (summary.seal.get(), volume.piece_file(table, piece));
         let look = |number, slot| {
             let search = |page: &Page| (table::search(page, slot, key), table::page_count(page));
-            self.table_page(of, (file, number), search)
+            self.table_page(volume, seal, file, number, search)
         };
         let mut low = slot / SLOTS;
         let mut high = match look(low, slot % SLOTS) {
@@ -268,7 +267,8 @@ impl Reader {
     /// `select` returns a bitmap of the children of a volume that must be entered.
     fn descend<T>(
         &self,
-        (rows, reversed): (&Range<usize>, bool),
+        rows: &Range<usize>,
+        reversed: bool,
         select: &impl Fn(&Head) -> u8,
         visit: &mut impl FnMut(OldChapter<'_>) -> Option<T>,
     ) -> Option<T> {
@@ -282,7 +282,7 @@ impl Reader {
         let skipped = usize::from(is_planted(Mutant::RootSkipped) && self.roots.len() > 1);
         _ = each(skipped..self.roots.len(), reversed, |root| {
             let root = &self.roots[root];
-            found = self.enter(root, (rows, reversed), select, visit);
+            found = self.enter(root, rows, reversed, select, visit);
             match (&found, reversed) {
                 (None, _) => {}
                 (Some(_), false) => passed.end = root.volume.chapters().start,
@@ -299,7 +299,8 @@ impl Reader {
     fn enter<T>(
         &self,
         head: &Arc<Head>,
-        (rows, reversed): (&Range<usize>, bool),
+        rows: &Range<usize>,
+        reversed: bool,
         select: &impl Fn(&Head) -> u8,
         visit: &mut impl FnMut(OldChapter<'_>) -> Option<T>,
     ) -> Option<T> {
@@ -328,7 +329,7 @@ impl Reader {
                 }
                 1 => visit(OldChapter::new(self, Arc::clone(head), child)),
                 _ => (self.child_head(head, child))
-                    .and_then(|child| self.enter(&child, (rows, reversed), select, visit)),
+                    .and_then(|child| self.enter(&child, rows, reversed, select, visit)),
             };
             stop_if(found.is_some())
         });
@@ -338,7 +339,7 @@ impl Reader {
     fn chapter_at(&self, ordinal: usize) -> Option<OldChapter<'_>> {
         let first = ordinal << self.row_bits;
         let visit = &mut |chapter: OldChapter<'_>| Some((chapter.head, chapter.child));
-        let (head, child) = self.descend((&(first..first + 1), false), &|_| u8::MAX, visit)?;
+        let (head, child) = self.descend(&(first..first + 1), false, &|_| u8::MAX, visit)?;
         Some(OldChapter::new(self, head, child))
     }
 
@@ -356,7 +357,7 @@ impl Reader {
             let listed = listed.then(|| self.probe(volume, summary, Table::Ids, key));
             head.bands_around(id) | listed.unwrap_or(0)
         };
-        let search = || self.descend((&rows, true), &select, &mut |chapter| chapter.find_id(id));
+        let search = || self.descend(&rows, true, &select, &mut |chapter| chapter.find_id(id));
         let found = self.skipping_losses(search);
         found.filter(|(row, _)| rows.contains(row))
     }
@@ -365,7 +366,8 @@ impl Reader {
     /// `are_common` says that the keys are ledgers, codes and sizes of amounts.
     pub(crate) fn first_with(
         &self,
-        (rows, reversed): (Range<usize>, bool),
+        rows: Range<usize>,
+        reversed: bool,
         conditions: &[Vec<Key>],
         are_common: bool,
     ) -> Option<OldChapter<'_>> {
@@ -380,7 +382,7 @@ impl Reader {
             conditions.iter().fold(u8::MAX, |all, keys| all & any(keys))
         };
         let visit = &mut |chapter: OldChapter<'_>| Some((chapter.head, chapter.child));
-        let (head, child) = self.descend((&rows, reversed), &select, visit)?;
+        let (head, child) = self.descend(&rows, reversed, &select, visit)?;
         Some(OldChapter::new(self, head, child))
     }
 
@@ -406,7 +408,7 @@ impl Reader {
             .map(|lost| (lost.first.get() as usize) << self.row_bits)
             .min()
             .filter(|row| *row < end);
-        self.descend((&(start..lost.unwrap_or(end)), false), &select, visit)
+        self.descend(&(start..lost.unwrap_or(end)), false, &select, visit)
             .or(lost)
     }
 
@@ -417,7 +419,7 @@ impl Reader {
             self.probe(head.volume, &head.summary, Table::Fields, key)
         };
         let account = Key::new(Field::Account, pending.debit_account_id.get());
-        self.descend((&rows, false), &select, &mut |chapter| {
+        self.descend(&rows, false, &select, &mut |chapter| {
             let mut candidates = chapter.rows_with(account, rows.clone()).into_iter();
             candidates.find_map(|row| {
                 let event = chapter.row(row).filter(ends_pending)?;

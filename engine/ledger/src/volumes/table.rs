@@ -212,7 +212,7 @@ impl PieceWriter {
             self.next += usize::from(self.layout.place(key).1 <= number);
         }
         page[COUNT_AT..CONTENT_BYTES].copy_from_slice(&(self.pages as u32).to_le_bytes());
-        let checksum = table_checksum(self.seal, (self.file, self.page), &page[..CONTENT_BYTES]);
+        let checksum = table_checksum(self.seal, self.file, self.page, &page[..CONTENT_BYTES]);
         page[CONTENT_BYTES..].copy_from_slice(&checksum);
         self.page += 1;
         page

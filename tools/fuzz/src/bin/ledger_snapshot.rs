@@ -5,6 +5,8 @@
 
 use libfuzzer_sys::fuzz_target;
 
+#[path = "../../../../engine/ledger/tests/commands.rs"]
+mod commands;
 #[allow(dead_code)]
 #[path = "../../../../engine/ledger/tests/hostile.rs"]
 mod hostile;

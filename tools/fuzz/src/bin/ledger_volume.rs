@@ -7,6 +7,8 @@ use libfuzzer_sys::fuzz_target;
 #[allow(dead_code)]
 #[path = "../../../../engine/ledger/tests/aged.rs"]
 mod aged;
+#[path = "../../../../engine/ledger/tests/commands.rs"]
+mod commands;
 #[path = "../../../../engine/ledger/tests/hostile_volumes.rs"]
 mod hostile_volumes;
 

@@ -108,11 +108,12 @@ impl TransferCreation<'_> {
     #[cold]
     fn not_found(&mut self, event: &Transfer, account: Option<AccountRow>, status: S) -> S {
         if let Some(row) = account {
-            let missing = (Right::Pay, self.books.accounts.row(row).ledger);
+            let (facts, ledger) = (own_facts(event), self.books.accounts.row(row).ledger);
             (self.books.rules).deny(
                 Subject::Transfer,
-                &own_facts(event),
-                missing,
+                &facts,
+                Right::Pay,
+                ledger,
                 status.number(),
             );
         }
@@ -124,8 +125,8 @@ impl TransferCreation<'_> {
         if let Some(pending) = self.hidden(event.pending_id.get()) {
             let (mut facts, status) = (own_facts(&pending), S::PendingTransferNotFound);
             facts.id = event.id.get();
-            let missing = (Right::Pay, facts.ledger);
-            (self.books.rules).deny(Subject::Resolution, &facts, missing, status.number());
+            let (ledger, number) = (facts.ledger, status.number());
+            (self.books.rules).deny(Subject::Resolution, &facts, Right::Pay, ledger, number);
             return Err(status);
         }
         let resolution = resolution::judge(self.books, event, ahead.pending_hash, at)?;

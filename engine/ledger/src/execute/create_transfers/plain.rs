@@ -74,7 +74,8 @@ impl TransferCreation<'_> {
         };
         let (times, mut lines) = (times.after(first), [[0; 8]; AHEAD]);
         let count = move_amounts(
-            (&events[..count], ahead),
+            &events[..count],
+            ahead,
             coming,
             times,
             accounts,
@@ -129,7 +130,8 @@ fn has_plain_fields(event: &Transfer) -> bool {
 /// the first event that is not plain, and returns the number of those before it.
 #[inline(always)]
 fn move_amounts(
-    (events, ahead): (&[Transfer], &[Ahead]),
+    events: &[Transfer],
+    ahead: &[Ahead],
     coming: Coming<impl Fn(usize)>,
     times: Timestamps,
     accounts: &mut Pages<AccountState>,

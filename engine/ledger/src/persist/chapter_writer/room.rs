@@ -38,7 +38,8 @@ impl Room {
     pub(super) fn enter(
         &mut self,
         shape: Shape,
-        (first, events): (usize, &[EventRow]),
+        first: usize,
+        events: &[EventRow],
         is_packed: bool,
     ) -> (u128, u128) {
         let (ids, fields) = (&mut self.ids[..], &mut self.fields[..]);

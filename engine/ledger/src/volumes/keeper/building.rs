@@ -162,7 +162,7 @@ impl Tasks {
     async fn has_chapters(&self, volume: Volume) -> bool {
         for ordinal in volume.chapters() {
             let file = self.look(|state| state.chapter_file(ordinal));
-            if self.read(Source::Disk, file, (0, 1)).await.is_err() {
+            if self.read(Source::Disk, file, 0, 1).await.is_err() {
                 return false;
             }
         }
@@ -335,7 +335,7 @@ impl Tasks {
                 self.cache.lock().forget((owner, file));
                 if piece % 8 == 7 {
                     // Freeing many pages takes time, and waiting for the disk ends this turn.
-                    _ = self.read(Source::Disk, file, (0, 1)).await;
+                    _ = self.read(Source::Disk, file, 0, 1).await;
                 }
             }
         }
@@ -411,7 +411,7 @@ impl Tasks {
         for number in 0..layout.pieces() {
             let keys = table::keys_of(piece_bits, number);
             let reads = children.iter().enumerate().map(|(at, child)| {
-                Box::pin(self.read_keys((volume.child(at), child), table, keys)) as Procedure<'_, _>
+                Box::pin(self.read_keys(volume.child(at), child, table, keys)) as Procedure<'_, _>
             });
             let reads = try_join_all(reads.collect());
             let read: Vec<Vec<Vec<u8>>> = reads.await?;
@@ -426,7 +426,7 @@ impl Tasks {
                 }
                 None => written
                     .lock()
-                    .write((volume, seal), (table, number), budget, to),
+                    .write(volume, seal, table, number, budget, to),
             });
             let file = volume.piece_file(table, number);
             let write = self.request(file, FileOrder::Write(Box::new(work)));
@@ -441,7 +441,8 @@ impl Tasks {
     /// Returns runs of pages that contain all of a table's entries within `keys`.
     async fn read_keys(
         &self,
-        (volume, summary): (Volume, &Summary),
+        volume: Volume,
+        summary: &Summary,
         table: Table,
         keys: (u64, u64),
     ) -> Result<Vec<Vec<u8>>, Lack> {

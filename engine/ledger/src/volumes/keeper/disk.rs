@@ -140,7 +140,7 @@ impl Tasks {
     }
 
     pub(super) async fn lacks(&self, file: u64) -> bool {
-        (self.read(Source::Disk, file, (0, 1)).await).is_err_and(Lack::is_final)
+        (self.read(Source::Disk, file, 0, 1).await).is_err_and(Lack::is_final)
     }
 
     /// Counts a part of the volumes from `volume` up to `end` as evicted, because the store has them
@@ -172,7 +172,7 @@ impl Tasks {
         while files.peek().is_some() {
             let mut fetches: Vec<Procedure<'_, _>> = Vec::new();
             for (file, check) in files.by_ref().take(FILES_AT_ONCE) {
-                fetches.push(Box::pin(self.fetch(volume, (file, check), depth)));
+                fetches.push(Box::pin(self.fetch(volume, file, check, depth)));
             }
             fetched += try_join_all(fetches).await?.into_iter().sum::<u64>();
         }
@@ -188,7 +188,8 @@ impl Tasks {
     async fn fetch(
         &self,
         volume: Volume,
-        (file, check): (u64, Check),
+        file: u64,
+        check: Check,
         depth: Depth,
     ) -> Result<u64, Lack> {
         if self.is_intact(file, &check, depth).await {
@@ -217,7 +218,7 @@ impl Tasks {
     pub(super) async fn has_end(&self, source: Source, file: u64, check: &Check) -> bool {
         let page = check.pages(&[]).saturating_sub(1);
         let read = self
-            .read(source, file, (page * PAGE_BYTES as u64, PAGE_BYTES))
+            .read(source, file, page * PAGE_BYTES as u64, PAGE_BYTES)
             .await;
         read.is_ok_and(|bytes| check.passes(file, page, &bytes))
     }
@@ -255,8 +256,8 @@ impl Tasks {
 
     async fn fetch_indexes(&self, volume: Volume) -> Result<(), Lack> {
         let head = self.own_head(volume).await?;
-        for table in files_of(&head, Part::Rows).filter(|(file, _)| *file >= INDEX_FILES) {
-            self.fetch(volume, table, Depth::Identity).await?;
+        for (file, check) in files_of(&head, Part::Rows).filter(|(file, _)| *file >= INDEX_FILES) {
+            self.fetch(volume, file, check, Depth::Identity).await?;
         }
         self.complete(&head, Part::Ids, Depth::Identity)
             .await

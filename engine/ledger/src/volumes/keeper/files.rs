@@ -108,7 +108,7 @@ impl Tasks {
             let pieces = self.load_from(Source::Store, file, check).await?;
             return Ok(pieces.iter().map(|piece| piece.len() as u64).sum());
         }
-        let stored = self.read(Source::Store, file, (0, PEER_READ_BYTES)).await?;
+        let stored = self.read(Source::Store, file, 0, PEER_READ_BYTES).await?;
         let size = (stored == head.encode()).then_some(stored.len() as u64);
         size.ok_or(Lack::Lost(file))
     }
@@ -135,7 +135,8 @@ impl Tasks {
         &self,
         source: Source,
         file: u64,
-        (offset, bytes): (u64, usize),
+        offset: u64,
+        bytes: usize,
     ) -> Result<Vec<u8>, Lack> {
         let read = FileOrder::Read {
             source,
@@ -171,7 +172,7 @@ impl Tasks {
         let (mut pieces, mut page) = (Vec::new(), 0);
         loop {
             let piece = self
-                .read(source, file, (page * PAGE_BYTES as u64, size))
+                .read(source, file, page * PAGE_BYTES as u64, size)
                 .await?;
             if check.is_some_and(|check| !check.passes(file, page, &piece)) {
                 return Err(Lack::Lost(file));
@@ -207,7 +208,7 @@ impl Tasks {
         let mut lack = Lack::Lost(file);
         for source in self.sources() {
             match self
-                .read(source, file, (first * PAGE_BYTES as u64, PEER_READ_BYTES))
+                .read(source, file, first * PAGE_BYTES as u64, PEER_READ_BYTES)
                 .await
             {
                 Ok(pages) if check.passes(file, first, &pages) => return Ok(pages),
@@ -226,7 +227,7 @@ impl Tasks {
         seal: Option<u128>,
     ) -> Result<Arc<Head>, Lack> {
         let bytes = self
-            .read(source, volume.head_file(), (0, PEER_READ_BYTES))
+            .read(source, volume.head_file(), 0, PEER_READ_BYTES)
             .await?;
         let head = Head::parse(volume, &bytes);
         let head = head.filter(|head| seal.is_none_or(|seal| head.summary.seal == seal));

@@ -112,10 +112,7 @@ impl Progress {
 impl Tasks {
     pub(super) async fn read_progress(&self) {
         let progress = loop {
-            match self
-                .read(Source::Disk, PROGRESS_FILE, (0, PAGE_BYTES))
-                .await
-            {
+            match self.read(Source::Disk, PROGRESS_FILE, 0, PAGE_BYTES).await {
                 Ok(bytes) => break Progress::parse(&bytes),
                 Err(lack) if lack.is_final() => break None,
                 Err(_) => self.pause(RETRY_NS).await,

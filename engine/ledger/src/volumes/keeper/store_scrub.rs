@@ -176,7 +176,7 @@ impl Tasks {
             }
             let is_there = match is_stored {
                 // A listing does not show whether the keys fit, so one object of each is read.
-                true if is_first => self.read(Source::Store, file, (0, 1)).await.is_ok(),
+                true if is_first => self.read(Source::Store, file, 0, 1).await.is_ok(),
                 true => listing.files.binary_search(&file).is_ok(),
                 false => self.is_anywhere(file).await,
             };
@@ -224,7 +224,7 @@ impl Tasks {
 
     async fn is_anywhere(&self, file: u64) -> bool {
         for source in self.sources() {
-            if self.read(source, file, (0, 1)).await.is_ok() {
+            if self.read(source, file, 0, 1).await.is_ok() {
                 return true;
             }
         }
