@@ -12,10 +12,10 @@
 mod error;
 pub(crate) mod group;
 mod listing;
-pub(crate) mod moments;
 pub(crate) mod newest;
 pub(crate) mod old_history;
 mod periods;
+pub(crate) mod restore_points;
 
 use std::collections::BTreeSet;
 
@@ -23,10 +23,10 @@ use cold::name::Segment;
 
 pub use self::error::{RouteError, utc};
 use self::group::{GroupObjects, Obstacle};
-pub use self::moments::{newest_moment, oldest_moment};
 #[doc(hidden)]
 pub use self::old_history::lost_chapters;
 pub use self::periods::Period;
+pub use self::restore_points::{newest_moment, oldest_moment};
 use crate::error::ObjectError;
 use crate::identity::{self, Identity};
 use crate::moment::{Mark, StoredMoment};
@@ -287,7 +287,7 @@ impl<'a> Survey<'a> {
     }
 
     async fn newest_route(&mut self) -> Result<Route, RouteError> {
-        let (times, _) = moments::page(self.store, u64::MAX).await?;
+        let (times, _) = restore_points::page(self.store, u64::MAX).await?;
         let newest_moment = times.first().copied().unwrap_or(0);
         let route = self.newest_route_among(times).await?;
         Ok(Route {

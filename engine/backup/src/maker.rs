@@ -12,8 +12,8 @@
 //! - The maker keeps nothing durable, and may be dropped at any point. Two makers at once only
 //!   duplicate work, because each moment is correct by itself.
 
+mod barrier_writer;
 mod holdings;
-mod marker;
 mod pace;
 mod publisher;
 mod report;
@@ -28,8 +28,8 @@ use cold::offload::Policy;
 use futures_lite::future::or;
 use transaction::Ask;
 
+use self::barrier_writer::Marker;
 use self::holdings::Summary;
-use self::marker::Marker;
 pub use self::report::{Obstacle, Report};
 use crate::catalog::group::GroupObjects;
 use crate::catalog::newest_moment;

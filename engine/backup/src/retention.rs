@@ -15,8 +15,8 @@
 
 mod ages;
 mod locks;
-mod moments;
-mod states;
+mod restore_points;
+mod stored_snapshots;
 
 use cold::limits::REFUSALS_MAX;
 use cold::offload::Policy;
@@ -25,8 +25,8 @@ use cold::store::{Outcome, Task};
 use self::ages::Ages;
 pub(crate) use self::ages::LeapWatch;
 pub(crate) use self::locks::extend_longest;
-pub use self::moments::thin_moments;
-pub use self::states::{thin_group, thin_group_with_grace};
+pub use self::restore_points::thin_moments;
+pub use self::stored_snapshots::{thin_group, thin_group_with_grace};
 use crate::catalog::oldest_moment;
 use crate::error::ObjectError;
 use crate::moment::StoredMoment;

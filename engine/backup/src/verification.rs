@@ -11,7 +11,7 @@ use ledger::inventory::Link;
 use ledger::limits::Limits;
 
 use self::old_history::OfStates;
-use crate::catalog::moments::page;
+use crate::catalog::restore_points::page;
 use crate::catalog::{check_cluster, identity_of, own_moment};
 use crate::error::ObjectError;
 use crate::identity;

@@ -8,7 +8,7 @@ use backup::name::{self, StateName};
 use cold::jobs::publish::Change;
 use cold::store::{ObjectStore, Task};
 
-use crate::history::{DAY, HOUR, History, SECOND, START};
+use crate::fake_backup::{DAY, HOUR, History, SECOND, START};
 
 /// Returns two groups with a moment and an entry each in the hours 1 to 6, and the states of group
 /// 0 in the hours 2 and 4.

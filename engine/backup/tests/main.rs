@@ -9,7 +9,7 @@ mod catalog;
 #[path = "../../ledger/tests/commands.rs"]
 mod commands;
 mod cut;
-mod history;
+mod fake_backup;
 mod maker;
 mod objects;
 mod old_history;

@@ -10,7 +10,7 @@ use cold::name::ContentHash;
 use cold::store::memory::{Faults, Memory};
 use proptest::prelude::*;
 
-use crate::history::{History, with_key};
+use crate::fake_backup::{History, with_key};
 use crate::simulated_time::{EPOCH, finish};
 
 fn encrypted() -> Runner<Memory> {

@@ -23,7 +23,7 @@ use shard::manifest::chapter_name;
 use wal::archive::Archive;
 use wal::archive::memory::MemoryStore;
 
-use crate::history::{History, SECOND};
+use crate::fake_backup::{History, SECOND};
 use crate::replay::{CHAPTER_ROWS, Cluster, empty, members};
 
 fn keeper(names: &[&str]) -> Box<FileKeeper> {

@@ -28,7 +28,7 @@ use wal::archive::memory::MemoryStore;
 use zerocopy::IntoBytes;
 
 use crate::commands::{attach_due, command, take_snapshot};
-use crate::history::{History, SECOND, seal};
+use crate::fake_backup::{History, SECOND, seal};
 
 /// The transfers of one entry, and the rows of a chapter.
 const BATCH: u64 = 10;

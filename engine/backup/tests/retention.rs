@@ -13,7 +13,7 @@ use cold::store::{Outcome, Task};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 
-use crate::history::{DAY, HOUR, History, SECOND, START};
+use crate::fake_backup::{DAY, HOUR, History, SECOND, START};
 
 impl History {
     /// Applies the policy to all objects, and returns the index up to which group 0's log may go.

@@ -5,7 +5,7 @@ use backup::name;
 use backup::standby::{Pace, continues, route_onward};
 use cold::manifest::Manifest;
 
-use crate::history::{History, SECOND};
+use crate::fake_backup::{History, SECOND};
 use crate::replay::Cluster;
 
 const GROUPS: u64 = 3;

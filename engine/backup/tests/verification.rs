@@ -9,7 +9,7 @@ use cold::offload::Policy;
 use cold::rewrap;
 use cold::store::{ObjectStore, Task};
 
-use crate::history::{HOUR, History};
+use crate::fake_backup::{HOUR, History};
 
 /// Returns an encrypted backup with two segments, two moments, two states and three blocks.
 fn encrypted() -> History {

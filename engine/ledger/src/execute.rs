@@ -13,7 +13,7 @@ pub mod imported;
 mod intents;
 pub(crate) mod new_transfer;
 pub(crate) mod resolution;
-mod rulings;
+mod rule_decisions;
 pub(crate) mod transactions;
 pub(crate) mod undo_log;
 mod versions;

@@ -11,13 +11,13 @@
 //! - A command that cannot be parsed changes nothing and has an empty reply. `admit` keeps such
 //!   commands out of the log, but a replica must not stop if one gets in anyway.
 
+mod barriers;
 mod callers;
 mod lost_rows;
-mod marks;
 mod old_history;
 mod reads;
-mod recall;
 mod residency;
+mod row_prefetch;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
@@ -66,7 +66,7 @@ use crate::tables::digest::Digest;
 use crate::tables::horizon::{Horizon, SET_ORIGIN};
 use crate::tables::lane::{Lane, Timestamps};
 use crate::volumes::PageCache;
-use crate::volumes::keeper::Keeper;
+use crate::volumes::maintenance::Keeper;
 
 /// The ledger of one group. Each replica of the group has its own instance, which its shard owns.
 pub struct Ledger {

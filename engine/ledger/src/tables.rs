@@ -2,6 +2,7 @@
 //! credit limits, open transactions and rules. They store and find rows, and validate nothing.
 
 pub(crate) mod account_table;
+pub(crate) mod active_rules;
 pub(crate) mod books;
 pub(crate) mod common_values;
 pub(crate) mod cursors;
@@ -16,7 +17,6 @@ pub(crate) mod outcomes;
 pub(crate) mod owner_marks;
 pub mod partners;
 pub(crate) mod pending;
-pub(crate) mod regime;
 pub(crate) mod totals;
 pub(crate) mod trail;
 pub(crate) mod transfer_table;

@@ -6,7 +6,7 @@
 //! them may be wrong by as much. A route never relies on the order.
 
 use super::group::Span;
-use super::moments::{newest_moment, oldest_moment};
+use super::restore_points::{newest_moment, oldest_moment};
 use super::{GROUPS_AT_ONCE, Survey};
 use crate::error::ObjectError;
 use crate::runner::InOrder;

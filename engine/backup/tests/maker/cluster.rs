@@ -31,7 +31,7 @@ use transaction::Ask;
 use zerocopy::IntoBytes;
 
 use crate::commands::{command, execute, restore_pieces, take_snapshot};
-use crate::history::seal;
+use crate::fake_backup::seal;
 use crate::simulated_time::EPOCH;
 
 pub(super) const SECOND: u64 = 1_000_000_000;

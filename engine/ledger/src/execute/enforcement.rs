@@ -17,10 +17,10 @@ use crate::records::regime::refusal_key;
 use crate::records::status::CreateTransferStatus;
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::account_table::AccountRow;
+use crate::tables::active_rules::Regime;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
 use crate::tables::pending::{Reservation, Slot};
-use crate::tables::regime::Regime;
 use crate::tables::totals::Counted;
 
 /// Returns what the rules know of a transfer without its accounts. The reservation of a cross-group

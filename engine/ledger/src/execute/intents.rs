@@ -26,11 +26,11 @@ use crate::records::status::{CreateAccountStatus, CreateTransferStatus};
 use crate::records::transaction::{Answer, Context, Reserve, Resolve, State};
 use crate::records::transaction::{CONCEALED, DELEGATE, RESTARTED, TELL, WITHDRAW, hash_of};
 use crate::records::transfer::{Transfer, TransferFlags};
+use crate::tables::active_rules::Ruling;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
 use crate::tables::intents::{Claim, Decision, Intent, IntentHead};
 use crate::tables::open_transactions::count_down;
-use crate::tables::regime::Ruling;
 use crate::tables::totals::Counted;
 use crate::tables::waiters::{WHOLE_GROUP, chain_id};
 

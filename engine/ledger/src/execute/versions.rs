@@ -13,9 +13,9 @@ use rules::version::{Rejection, Version};
 
 use crate::records::mutants::{Mutant, is_planted};
 use crate::records::status::{CreateResult, PutRulesStatus};
+use crate::tables::active_rules::{Edition, Regime};
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
-use crate::tables::regime::{Edition, Regime};
 
 /// The check that a version may follow the newest one, which returns the names of its approvers.
 type Approval = fn(&Version, Option<&Policy>) -> Result<Vec<String>, Rejection>;

@@ -10,7 +10,7 @@ use rules::version::Version;
 use crate::instruction::{Read, Request, Write, operation};
 use crate::ledger::Ledger;
 use crate::operations::Operation;
-use crate::tables::regime::Permit;
+use crate::tables::active_rules::Permit;
 
 /// The operations that neither show nor change any ledger's rows on behalf of a client.
 const IMPERSONAL: [u8; 9] = [

@@ -8,12 +8,12 @@ use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::instruction::Request;
-use crate::ledger::recall::{self, Search};
+use crate::ledger::row_prefetch::{self, Search};
 use crate::ledger::{Ledger, reads};
 use crate::tables::horizon::{Horizon, MOVE_HORIZON, Origin, RECALL, Recalled, SET_ORIGIN};
 use crate::volumes::PageCache;
 use crate::volumes::inventory::ChapterOrder;
-use crate::volumes::keeper::Keeper;
+use crate::volumes::maintenance::Keeper;
 use crate::volumes::names::{CHILD_BITS, CHILDREN};
 use crate::volumes::reader::Reader;
 
@@ -128,7 +128,7 @@ impl Ledger {
         let search = progress
             .take()
             .and_then(|any| any.downcast::<Search>().ok());
-        if search.is_none() && !recall::may_need_rows(&request, &self.books, &horizon) {
+        if search.is_none() && !row_prefetch::may_need_rows(&request, &self.books, &horizon) {
             return Recall::Ready(Vec::new());
         }
         let mut search = search.unwrap_or_else(|| Box::new(Search::new(&request, &self.books)));

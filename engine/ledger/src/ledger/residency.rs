@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use raft::residency::Residency;
 
 use crate::ledger::Ledger;
-use crate::tables::regime::Edition;
+use crate::tables::active_rules::Edition;
 
 impl Residency for Ledger {
     fn permits_node(&self, site: &str, address: Option<IpAddr>, has_keys: bool) -> bool {

@@ -28,12 +28,12 @@ use crate::records::account::Account;
 use crate::records::limits::EVENT_ROWS_MAX;
 use crate::records::lost_rows::LostRows;
 use crate::records::transfer::Transfer;
+use crate::tables::active_rules::Ruling;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
 use crate::tables::horizon::{Origin, Recalled};
 use crate::tables::intents::IntentHead;
 use crate::tables::partners::PartnerPayment;
-use crate::tables::regime::Ruling;
 use crate::tables::waiters::Waiter;
 use crate::volumes::names::CHILD_BITS;
 

@@ -10,8 +10,8 @@ use rules::limits::MARKS_MAX;
 use rules::policy::Policy;
 use rules::trail::Hash;
 
+use crate::tables::active_rules::{Edition, Regime};
 use crate::tables::books::Books;
-use crate::tables::regime::{Edition, Regime};
 use crate::tables::trail::TrailEnd;
 
 /// The maximum size of the archive in bytes, which is enough for two policies.

@@ -46,6 +46,7 @@ use crate::execute::capacity::TableRows;
 use crate::persist::saved_rules::SavedRules;
 use crate::records::lost_rows::LostRows;
 use crate::records::transfer::Transfer;
+use crate::tables::active_rules::Ruling;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
 use crate::tables::horizon::{Horizon, Origin, Recalled};
@@ -54,7 +55,6 @@ use crate::tables::limit_table::LIMIT_BYTES;
 use crate::tables::outcomes::Form;
 use crate::tables::owner_marks::OWNER_BYTES;
 use crate::tables::partners::PartnerPayment;
-use crate::tables::regime::Ruling;
 use crate::tables::totals;
 use crate::tables::waiters::Waiter;
 

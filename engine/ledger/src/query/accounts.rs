@@ -12,9 +12,9 @@ use crate::records::filter::QueryFilter;
 use crate::records::limits::RESULTS_MAX;
 use crate::records::transaction::{ID_EXISTS, ID_INTENDED};
 use crate::tables::account_table::AccountRow;
+use crate::tables::active_rules::Permit;
 use crate::tables::books::Books;
 use crate::tables::cursors::{Cursor, Slice, Table, View};
-use crate::tables::regime::Permit;
 
 /// The number of ids that one step of a lookup searches for. Their pages are requested from spill
 /// files together.

@@ -18,9 +18,9 @@ use crate::records::filter::Period;
 use crate::records::limits::{CHANGE_EVENTS_MAX, CHANGES_MAX, TIMESTAMP_MAX};
 use crate::records::row::TransferRow;
 use crate::records::transfer::{Transfer, TransferFlags};
+use crate::tables::active_rules::Permit;
 use crate::tables::books::Books;
 use crate::tables::cursors::Cursor;
-use crate::tables::regime::Permit;
 
 /// Begins `get_change_events`, which returns the changes within the filter's time range, oldest
 /// first.

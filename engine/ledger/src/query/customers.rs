@@ -10,8 +10,8 @@ use crate::records::customers::{
 };
 use crate::records::limits::COMMAND_TIME_MAX;
 use crate::tables::account_table::AccountRow;
+use crate::tables::active_rules::Permit;
 use crate::tables::books::Books;
-use crate::tables::regime::Permit;
 
 /// Answers `get_marked`. A mark may be a secret from its customer, so a client sees it only where it may
 /// set marks.

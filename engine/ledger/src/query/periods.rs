@@ -13,9 +13,9 @@ use crate::records::filter::Period;
 use crate::records::limits::{RESULTS_MAX, SUMS_VISITS_MAX, TIMESTAMP_MAX};
 use crate::records::period::{AccountSums, BalanceAt, Moment, SumsFilter};
 use crate::records::transfer::TransferFlags;
+use crate::tables::active_rules::Permit;
 use crate::tables::books::Books;
 use crate::tables::cursors::{Cursor, Slice};
-use crate::tables::regime::Permit;
 
 /// Begins `get_balances_at`. An account that did not exist at the requested time is omitted from
 /// the reply.

@@ -18,10 +18,10 @@ use crate::records::filter::{AccountFilter, QueryFilter, TransferFilter};
 use crate::records::limits::RESULTS_MAX;
 use crate::records::row::TransferRow;
 use crate::records::transfer::Transfer;
+use crate::tables::active_rules::Permit;
 use crate::tables::books::Books;
 use crate::tables::common_values::Wanted;
 use crate::tables::cursors::Cursor;
-use crate::tables::regime::Permit;
 
 /// Begins `find_used_ids`.
 pub(crate) fn used_ids(books: &Books, permit: Permit) -> Box<dyn Cursor> {

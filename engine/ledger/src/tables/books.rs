@@ -21,6 +21,7 @@ use crate::records::limits::{EXPIRIES_MAX, Limits};
 use crate::records::row::TransferRow;
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::account_table::AccountTable;
+use crate::tables::active_rules::Regime;
 use crate::tables::cursors::{Parked, Table};
 use crate::tables::horizon::Horizon;
 use crate::tables::limit_table::CreditLimits;
@@ -28,7 +29,6 @@ use crate::tables::open_transactions::OpenTransactions;
 use crate::tables::outcomes::Ended;
 use crate::tables::partners::Partners;
 use crate::tables::pending::{Pendings, Reservation, Slot};
-use crate::tables::regime::Regime;
 use crate::tables::transfer_table::{Counts, TransferTable};
 
 /// All replicated state of a ledger except its clock and its digest.

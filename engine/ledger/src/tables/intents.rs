@@ -13,7 +13,7 @@ use crate::memory::prefetch::prefetch;
 use crate::records::row::Record;
 use crate::records::transaction::Context;
 use crate::records::transfer::Transfer;
-use crate::tables::regime::Ruling;
+use crate::tables::active_rules::Ruling;
 
 /// The facts about an intent. A snapshot stores them as they are, followed by the intent's events
 /// and its ruling.

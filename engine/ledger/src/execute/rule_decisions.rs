@@ -17,10 +17,10 @@ use crate::records::regime::refusal_key;
 use crate::records::status::CreateTransferStatus;
 use crate::records::transaction::{Answer, Context, State, hash_of, reservation_id};
 use crate::records::transfer::Transfer;
+use crate::tables::active_rules::{Regime, Ruling};
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
 use crate::tables::intents::IntentHead;
-use crate::tables::regime::{Regime, Ruling};
 
 impl Regime {
     /// Begins to collect what the rules make of a part, if the group has rules. `is_strict` is true at level 6.

@@ -7,7 +7,7 @@ use cold::offload::Policy;
 
 use super::{Ages, DAY, HOUR, MINUTE, MONTH, SECOND, horizon, read_moment, remove_all};
 use crate::catalog::group::GroupObjects;
-use crate::catalog::moments::page;
+use crate::catalog::restore_points::page;
 use crate::error::ObjectError;
 use crate::moment::StoredMoment;
 use crate::name;
