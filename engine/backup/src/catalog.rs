@@ -1,10 +1,11 @@
 //! The catalog, which finds the objects that restore a time, and the periods that can be restored.
 //!
 //! - It never writes to the store.
-//! - It trusts no order of arrival, because a bucket may be the replica of another. A route has
-//!   only objects that the store lists. It reads moments, states and manifests, and leaves blocks
+//! - It does not rely on the order in which objects arrive, because a bucket may be the replica of
+//!   another. A *route*, which is the list of objects that a restore reads, has only objects that
+//!   the store lists. It reads restore points, stored snapshots and manifests, and leaves blocks
 //!   and segments to the restore, which passes those that turn out damaged to [`route_avoiding`].
-//! - A lost moment is passed over for the next one, and a lost state for an older one.
+//! - A lost restore point is passed over for the next one, and a lost stored snapshot for an older one.
 //! - It does not look at the old history, because its size has no bound. A verification and a
 //!   replay do, and pass the chapters that are lost to [`route_avoiding`] too.
 //! - It needs no manifest. The entries that a manifest does not lead to are sought in a listing.
@@ -36,7 +37,7 @@ use crate::runner::{InOrder, Store};
 /// The number of groups that are looked at concurrently.
 const GROUPS_AT_ONCE: usize = 16;
 
-/// The number of incomplete moments after which the newest complete one is found by bisection.
+/// The number of incomplete restore points after which the newest complete one is found by bisection.
 const NEWEST_TRIED: usize = 8;
 
 /// The objects from which one time is restored.
@@ -45,7 +46,7 @@ const NEWEST_TRIED: usize = 8;
 pub struct Route {
     /// The time in nanoseconds since the Unix epoch.
     pub time: u64,
-    /// The oldest readable moment that is not before that time.
+    /// The oldest readable restore point that is not before that time.
     pub moment: StoredMoment,
     /// The objects of each group, in the order of the groups.
     pub groups: Vec<GroupRoute>,
@@ -53,7 +54,7 @@ pub struct Route {
     pub passed_over: Vec<ObjectError>,
     /// The store's identity, unless an earlier release has founded the store or the object is lost.
     pub identity: Option<Identity>,
-    /// The time of the newest moment that the search has seen, which may not be restorable.
+    /// The time of the newest restore point that the search has seen, which may not be restorable.
     pub(crate) newest_moment: u64,
 }
 
@@ -61,17 +62,17 @@ pub struct Route {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GroupRoute {
-    /// The state from which the replay begins, or `None` for the empty ledger.
+    /// The stored snapshot from which the replay begins, or `None` for the empty ledger.
     pub base: Option<StateName>,
     /// The entry at which the replay ends at the latest.
     pub mark: Mark,
-    /// The segments that hold all entries after the base up to the mark, in order. The first and
+    /// The segments that hold all entries after the base up to the barrier, in order. The first and
     /// the last may hold further entries.
     pub segments: Vec<Segment>,
 }
 
-/// Returns the route to the time `at`, or to the newest moment whose objects are all in the store.
-/// [`Route::check_newest`] tells whether that is as far as the backup went.
+/// Returns the route to the time `at`, or to the newest restore point whose objects are all in the
+/// store. [`Route::check_newest`] tells whether that is as far as the backup went.
 ///
 /// # Errors
 /// Fails if that time cannot be restored, or if the store or the key provider fails.
@@ -79,8 +80,8 @@ pub async fn route(store: &Store, at: Option<u64>) -> Result<Route, RouteError> 
     route_avoiding(store, at, &BTreeSet::new()).await
 }
 
-/// Returns a route like [`route`], which uses none of the objects with the names in `lost`.
-/// A lost chapter rules out every state that has it, also as old history.
+/// Returns a route like [`route`], which uses none of the objects with the names in `lost`. A lost
+/// chapter rules out every stored snapshot that has it, also as old history.
 ///
 /// # Errors
 /// Fails like [`route`]. The nearest time in the error does not need those objects either.
@@ -99,7 +100,7 @@ pub async fn route_avoiding(
 /// Returns the periods that can be restored without the objects in `lost`, oldest first.
 ///
 /// # Errors
-/// Fails if the store or the key provider fails, or if no moment can be decrypted.
+/// Fails if the store or the key provider fails, or if no restore point can be decrypted.
 pub async fn periods(store: &Store, lost: &BTreeSet<String>) -> Result<Vec<Period>, RouteError> {
     let mut survey = Survey::new(store, lost);
     let periods = survey.periods().await?;
@@ -130,7 +131,7 @@ pub(crate) fn check_cluster(
     })
 }
 
-/// Reads a moment, which counts as damaged if it is another cluster's.
+/// Reads a restore point, which counts as damaged if it is another cluster's.
 pub(crate) async fn own_moment(
     store: &Store,
     identity: Option<Identity>,
@@ -145,9 +146,9 @@ struct Survey<'a> {
     store: &'a Store,
     lost: &'a BTreeSet<String>,
     groups: Vec<GroupObjects<'a>>,
-    /// The store's identity, once it has been asked for.
+    /// The store's identity, once it has been read.
     identity: Option<Option<Identity>>,
-    /// The times of the moments that turned out to be lost.
+    /// The times of the restore points that turned out to be lost.
     lost_moments: BTreeSet<u64>,
     passed_over: Vec<ObjectError>,
 }
@@ -170,7 +171,7 @@ impl<'a> Survey<'a> {
         }
     }
 
-    /// Reads a moment. Returns `None` if it is lost.
+    /// Reads a restore point. Returns `None` if it is lost.
     async fn read(&mut self, time: u64) -> Result<Option<StoredMoment>, ObjectError> {
         let name = name::moment(time);
         let read = match (self.lost_moments.contains(&time), self.lost.contains(&name)) {
@@ -234,7 +235,7 @@ impl<'a> Survey<'a> {
         let periods = self.periods().await?;
         let times = periods.iter().map(|one| at.clamp(one.first, one.last));
         let nearest = times.min_by_key(|time| time.abs_diff(at));
-        // A running cluster may have stored the moment in the meantime.
+        // A running cluster may have stored the restore point in the meantime.
         if nearest == Some(at)
             && let Ok(route) = self.try_route_to(at).await
         {
@@ -307,7 +308,7 @@ impl<'a> Survey<'a> {
                 Err(error) => error.into(),
             };
             match obstacle.into_loss()? {
-                // With the right keys nothing is lost, so an older time is only offered.
+                // The object can still be read with the right keys, so the error only suggests an older time.
                 Some(cause) if cause.is_of_keys() => {
                     let nearest = self.periods().await?.last().map(|period| period.last);
                     return Err(RouteError::unusable(cause, nearest));

@@ -14,7 +14,7 @@ use crate::runner::Store;
 const SECOND: u64 = 1_000_000_000;
 /// The nanoseconds after which the store's clock is read again.
 const READ_EVERY_NS: u64 = 1_800 * SECOND;
-/// The seconds by which a reading may lag, because stores tell whole seconds and requests take time.
+/// The seconds by which a reading may lag, because stores report whole seconds and requests take time.
 const LAG_MAX: u64 = 2;
 /// The seconds by which the store's clock may gain between two readings without having jumped.
 const GAIN_MAX: u64 = 60;
@@ -82,7 +82,7 @@ impl Store {
             }
         };
         let (now, last) = (self.now(), self.reading.get());
-        // A store that tells no time gives 0.
+        // A store that reports no time gives 0.
         self.reading.set((written > 0).then(|| {
             let has_jumped =
                 last.is_some_and(|it| written.saturating_sub(GAIN_MAX) > it.second_at(now));

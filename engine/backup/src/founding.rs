@@ -1,9 +1,9 @@
 //! Writes the log with which a core of a restored cluster starts.
 //!
 //! The log has no entries. Each group's hard state names the restored snapshot as its base, so a
-//! node that loses this snapshot knows that it has lost data, and does not pass for an empty founder.
-//! The marks beside the log are those of a newly formatted node, which asks its peers at its first
-//! start whether they remember an earlier disk.
+//! node that loses this snapshot knows that it has lost data, and does not act as an empty founding
+//! member. The watermarks beside the log are those of a newly formatted node, which asks its peers
+//! at its first start whether they remember an earlier disk.
 
 use raft::config::Damage;
 use raft::effects::HardState;
@@ -40,7 +40,7 @@ pub fn found<'a, D: Device>(
         }
     }
     flush(&mut wal, &mut now_ns)?;
-    // Without the marker, a start would take damage in the last block for a torn write.
+    // Without the end marker, a start would take damage in the last block for a torn write.
     wal.write_end_marker();
     flush(&mut wal, &mut now_ns)?;
     wal.settle_marks();

@@ -9,8 +9,8 @@ use crate::moment::{self, Moment};
 use crate::name::{self, StateName};
 use crate::state::{self, State};
 
-/// Parses the bytes as the archive of a moment and of a state, and checks that valid ones survive a
-/// round trip. Returns the number of parsers that accepted them.
+/// Parses the bytes as the archive of a restore point and of a stored snapshot, and checks that
+/// valid ones survive a round trip. Returns the number of parsers that accepted them.
 ///
 /// # Panics
 /// Panics if a check fails.

@@ -2,8 +2,8 @@
 //!
 //! - A write waits until the store's [`crate::identity`] was checked within the last ten seconds, and
 //!   a deletion within the last second. Both fail with the cause if the check does.
-//! - A read waits only for the first check. It fails while the store is known to be the wrong one, so
-//!   that nobody takes another history for this one, or an unmounted share for lost objects.
+//! - A read waits only for the first check. It fails while the store is known to be the wrong one, so that no
+//!   reader mistakes another timeline for this one, or an unmounted network share for lost objects.
 
 use std::collections::VecDeque;
 use std::task::Poll;
@@ -22,8 +22,8 @@ const DELETE_LEASE_NS: u64 = 1_000_000_000;
 /// The nanoseconds for which a store counts as the wrong one without another check.
 const REFUSAL_NS: u64 = 500_000_000;
 
-/// The object store as the checks see it. The lowest bit of a token is 1 in their requests, and 0 in
-/// those of the guard's owner.
+/// The object store, which the guard's checks share with the guard's owner. The lowest bit of a
+/// token is 1 in their requests, and 0 in those of the guard's owner.
 struct Shared<S> {
     objects: S,
     /// The answers for the guard's owner.
@@ -143,7 +143,7 @@ impl<S: ObjectStore> Guard<S> {
             let is_first = !matches!(self.checked, Some((_, Ok(Found::Identified(_)))));
             self.check = Some(Box::pin(async move {
                 let found = expectation.check(&store, will_write).await?;
-                // A folder notices that its share is away only once it has seen the owner.
+                // A store that is a folder detects an unmounted share only after it has read the object `owner`.
                 if let (Found::Identified(identity), true) = (found, is_first) {
                     _ = has_owner(&store, identity.cluster).await;
                 }

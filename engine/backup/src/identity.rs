@@ -1,11 +1,11 @@
-//! The identity of a store, which says whose history it holds (docs/internals/formats-cold.md).
+//! The identity of a store, which says whose timeline it holds (docs/internals/formats-cold.md).
 //!
 //! The object `owner` has only a cluster's number, which a cluster that is formatted again has too.
-//! From level 6 on, the object `identity` adds the *origin* of the history and a number for the store
-//! itself. The leader of group 0 creates it, once it has found the stored log to be its own.
+//! From level 6 on, the object `identity` adds the *origin* of the timeline and a number for the
+//! store itself. The leader of group 0 creates it, once it has found the stored log to be its own.
 //!
-//! A node remembers what it has found at an address. If both objects and the log are gone from there,
-//! the place is an unmounted share or an emptied bucket, and nothing is founded in it.
+//! A node remembers what it has found at an address. If both objects and the log are gone from
+//! there, it leads to an unmounted share or an emptied bucket, and no new store is created there.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -28,7 +28,7 @@ const SECOND: u64 = 1_000_000_000;
 const CHECK_EVERY_NS: u64 = 10 * SECOND;
 const RECHECK_EVERY_NS: u64 = SECOND / 2;
 
-/// The nanoseconds for which a passing error or a store without an identity is not reported.
+/// The nanoseconds for which a transient error or a store without an identity is not reported.
 const SETTLE_NS: u64 = 5 * SECOND;
 
 /// The content of the object `identity`.
@@ -37,9 +37,9 @@ const SETTLE_NS: u64 = 5 * SECOND;
 pub struct Identity {
     /// The cluster's number.
     pub cluster: u64,
-    /// The origin of the cluster's history.
+    /// The origin of the cluster's timeline.
     pub origin: u64,
-    /// A number that tells this store from other stores of the same history.
+    /// A number that tells this store from other stores of the same timeline.
     pub store: u64,
 }
 
@@ -87,7 +87,7 @@ pub async fn read(store: &Store) -> Result<Option<Identity>, ObjectError> {
 /// The kinds of stores that a cluster may use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Found {
-    /// The store is nobody's.
+    /// The store has no owner.
     #[default]
     Empty,
     /// The store has the cluster's number, and no identity.
@@ -105,7 +105,7 @@ struct Knowledge {
     origin: Option<u64>,
     /// True while this node leads group 0, and has found the stored log to be its own.
     is_surveyed: bool,
-    /// The most that this node has ever found at the address.
+    /// The most complete kind of store that this node has ever found at the address.
     remembered: Found,
     /// The identity that this process has found first.
     seen: Option<Identity>,
@@ -149,7 +149,7 @@ impl Expectation {
         self.known().cluster = Some(cluster);
     }
 
-    /// Takes the news of group 0, and returns true if they call for a check.
+    /// Records group 0's origin and whether its survey has passed. Returns true if the store must be checked again.
     pub(crate) fn set_history(&self, origin: Option<u64>, is_surveyed: bool, now: u64) -> bool {
         let mut known = self.known();
         // A replica that installs a snapshot knows no origin meanwhile.
@@ -229,8 +229,8 @@ impl Expectation {
         verdict
     }
 
-    /// Checks that the store is this cluster's or nobody's. With `will_write`, it also takes a store
-    /// that is nobody's.
+    /// Checks that the store is this cluster's or has no owner. With `will_write`, it also takes
+    /// ownership of a store that has no owner.
     pub(crate) async fn look(&self, store: &Store, will_write: bool) -> Verdict {
         let identity = read(store).await?;
         if let Some(identity) = identity.filter(|_| !is_planted(Mutant::IdentityUnchecked)) {

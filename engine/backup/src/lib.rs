@@ -1,10 +1,10 @@
-//! Continuous backup of a ledger cluster in an object store, and its restore at any moment.
+//! Continuous backup of a ledger cluster in an object store, and its restore to any time.
 //!
 //! A restore needs three things from the store.
 //!
-//! - A [`state`] of each group, which is a snapshot with its chapters.
-//! - Each group's log from that state on, which the cold tier keeps as sealed segments.
-//! - A [`moment`], which says that the store has every group's entries up to a certain time.
+//! - A stored snapshot ([`state`]) of each group, which includes the group's chapters.
+//! - Each group's log from that snapshot on, which the cold tier keeps as sealed segments.
+//! - A restore point ([`moment`]), which says that the store has every group's entries up to a certain time.
 //!
 //! The procedures of this crate are `async` functions that do no I/O of their own and read no
 //! clock. A [`runner::Runner`] polls them and passes their requests to an object store, so the

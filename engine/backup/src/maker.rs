@@ -1,16 +1,18 @@
-//! The moment maker, which runs on the node that leads group 0.
+//! The restore point maker, which runs on the node that leads group 0.
 //!
-//! Each period it marks the groups that have changed, which yields a *draft* of a moment. It stores
-//! the draft once the store has every group's log up to its mark. Marking never waits for the store.
+//! Each period it writes a barrier to each group that has changed, which yields a *draft* of a
+//! restore point. It stores the draft once the store has every group's log up to its barrier.
+//! Writing barriers never waits for the store.
 //!
-//! - A moment's time comes from the groups' ledgers and never from the maker's clock, so a wrong
-//!   clock cannot put a moment into the future.
-//! - A maker's moments have strictly rising times, after those that the store had at its start.
-//! - Every mark of a moment has been found in the stored log, so the moment is of the store's history.
-//! - A mark in group 0 that the maker has not written asks for a moment at once.
-//! - The maker removes nothing before the store has taken one of its moments.
+//! - A restore point's time comes from the groups' ledgers and never from the maker's clock, so a
+//!   wrong clock cannot put a restore point into the future.
+//! - A maker's restore points have strictly rising times, after those that the store had at its start.
+//! - Every barrier of a restore point has been found in the stored log, so the restore point is of
+//!   the store's timeline.
+//! - A barrier in group 0 that the maker has not written requests a restore point at once.
+//! - The maker removes nothing before the store has taken one of its restore points.
 //! - The maker keeps nothing durable, and may be dropped at any point. Two makers at once only
-//!   duplicate work, because each moment is correct by itself.
+//!   duplicate work, because each restore point is correct by itself.
 
 mod barrier_writer;
 mod holdings;
@@ -43,33 +45,33 @@ const SECOND: u64 = 1_000_000_000;
 /// The attempts of a request to the store. They are few, so that a failure is reported soon.
 const ATTEMPTS: u32 = 3;
 
-/// The way to the groups' leaders. Reads must be linearizable. The answer is `None` if a request
-/// failed, and a request that gets no answer is given up after ten seconds.
+/// The connection to the groups' leaders. Reads must be linearizable. The answer is `None` if a
+/// request failed, and a request that gets no answer is given up after ten seconds.
 pub type Groups = Port<Ask, Option<Bytes>>;
 
-/// The settings of the moment maker.
+/// The settings of the restore point maker.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Settings {
-    /// The cluster, as its moments describe it.
+    /// The cluster, as its restore points describe it.
     pub source: Source,
     /// The number of groups, at least 1.
     pub groups: u64,
-    /// The nanoseconds between two moments while the groups change.
+    /// The nanoseconds between two restore points while the groups change.
     pub every: u64,
-    /// The nanoseconds between two moments under a light load that goes on. It has no effect unless
-    /// it is longer than `every`.
+    /// The nanoseconds between two restore points under a light load that goes on. It has no effect
+    /// unless it is longer than `every`.
     pub light_every: u64,
-    /// The age in nanoseconds at which the state of a changing group is followed by a new one.
+    /// The age in nanoseconds at which the stored snapshot of a changing group is followed by a new one.
     pub state_every: u64,
-    /// The retention of moments.
+    /// The retention of restore points.
     pub policy: Policy,
-    /// The nanoseconds between two removals of old moments, and two checks of the newest.
+    /// The nanoseconds between two removals of old restore points, and two checks of the newest.
     pub thin_every: u64,
 }
 
 impl Settings {
-    /// Returns the settings for a moment every two seconds, which is kept indefinitely.
+    /// Returns the settings for a restore point every two seconds, which is kept indefinitely.
     #[must_use]
     pub const fn new(source: Source, groups: u64) -> Self {
         Self {
@@ -84,30 +86,30 @@ impl Settings {
     }
 }
 
-/// A moment whose entries the store may still lack.
+/// A restore point whose entries the store may still lack.
 struct Draft {
     moment: Moment,
-    /// The body of each group's mark, or 0 if an earlier maker wrote it.
+    /// The body of each group's barrier, or 0 if an earlier maker wrote it.
     tags: Vec<u64>,
-    /// The monotonic time before which the moment has every change.
+    /// The monotonic time before which the restore point has every change.
     complete_at: i128,
-    /// The monotonic time at which the marks were made.
+    /// The monotonic time at which the barriers were written.
     marked_at: u64,
 }
 
-/// The state that marking and publishing share.
+/// The data that the barrier writer and the publisher share.
 struct Shared<'a> {
     store: Store,
     settings: Settings,
     /// The drafts that wait for the store, oldest first.
     drafts: RefCell<VecDeque<Rc<Draft>>>,
-    /// The time of the last moment that this maker stored, unless it may have become unusable.
+    /// The time of the last restore point that this maker stored, unless it may have become unusable.
     published: Cell<Option<u64>>,
     /// The store's content for each group, once it has been looked at.
     summaries: Vec<Cell<Option<Summary>>>,
-    /// For each group, the index of the newest mark that asked for a snapshot.
+    /// For each group, the index of the newest barrier that requested a snapshot.
     snapshots_at: Vec<Cell<u64>>,
-    /// For each group, true if the store has lost one of its objects and no state was asked for yet.
+    /// For each group, true if the store has lost one of its objects and no new snapshot was requested yet.
     are_broken: Vec<Cell<bool>>,
     report: RefCell<Report>,
     on_report: &'a dyn Fn(&Report),
@@ -120,7 +122,7 @@ impl Shared<'_> {
     }
 }
 
-/// Makes moments until it is dropped, and passes every change of its state to `on_report`.
+/// Makes restore points until it is dropped, and passes every change of its status to `on_report`.
 ///
 /// It writes nothing until all groups are at level 5 and the store is this cluster's.
 pub async fn make_moments(
@@ -147,11 +149,11 @@ pub async fn make_moments(
     }
     let leaps = LeapWatch::after(shared.report.borrow().newest, store.now());
     let chores = or(tend(&shared), check(&shared));
-    // The publisher is polled after the marker, so it sees a new draft in the same poll.
+    // The publisher is polled after the barrier writer, so it sees a new draft in the same poll.
     or(marker.run(), or(publisher::run(&shared, leaps), chores)).await
 }
 
-/// Claims the store, and lets the marker continue from the newest moment in it.
+/// Takes ownership of the store, and lets the barrier writer continue from the newest restore point in it.
 async fn prepare(shared: &Shared<'_>, marker: &mut Marker<'_>) -> Result<(), Obstacle> {
     let Shared {
         store, settings, ..
@@ -186,8 +188,8 @@ async fn tend(shared: &Shared<'_>) -> Infallible {
     }
 }
 
-/// Applies the retention, if the store still has this maker's moment at the time `own`. That moment
-/// proves that the store has this cluster's history, which its number alone does not.
+/// Applies the retention, if the store still has this maker's restore point at the time `own`. That
+/// restore point proves that the store has this cluster's timeline, which its number alone does not.
 async fn retain(shared: &Shared<'_>, own: u64) -> Result<(), ObjectError> {
     let (store, policy) = (&shared.store, shared.settings.policy);
     StoredMoment::get(store, own).await?;
@@ -205,8 +207,8 @@ async fn check(shared: &Shared<'_>) -> Infallible {
     }
 }
 
-/// Finds the groups for which the newest moment lacks an object. The publisher reads only manifests
-/// and tables, so an idle group would otherwise never replace a lost segment or block.
+/// Finds the groups for which the newest restore point lacks an object. The publisher reads only
+/// manifests and tables, so an idle group would otherwise never replace a lost segment or block.
 async fn find_broken_groups(shared: &Shared<'_>) -> Result<(), ObjectError> {
     let (store, lost) = (&shared.store, BTreeSet::new());
     let Some(time) = newest_moment(store, u64::MAX).await? else {

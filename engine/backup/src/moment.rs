@@ -1,7 +1,7 @@
-//! A moment, which is the object that makes a time restorable.
+//! A restore point, which is the object that makes a time restorable.
 //!
-//! A group's part of the time T consists of its entries up to the moment's index, as far as their
-//! first timestamp is at most T. This holds for the moment's own time and for every earlier one.
+//! A group's part of the time T consists of its entries up to the restore point's index, as far as their
+//! first timestamp is at most T. This holds for the restore point's own time and for every earlier one.
 
 use cold::name::ContentHash;
 use rkyv::rancor::Failure;
@@ -27,7 +27,7 @@ pub struct Source {
     pub transfers_max: u64,
 }
 
-/// The last entry of one group that belongs to a moment. That entry is a *mark*.
+/// The last entry of one group that belongs to a restore point. That entry is a backup *barrier*.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Mark {
@@ -43,11 +43,11 @@ pub struct Mark {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Moment {
-    /// The cluster that made the moment.
+    /// The cluster that made the restore point.
     pub source: Source,
     /// The time in nanoseconds since the Unix epoch.
     pub time: u64,
-    /// One mark for each group of the cluster, in the order of the groups.
+    /// One barrier for each group of the cluster, in the order of the groups.
     pub marks: Vec<Mark>,
 }
 
@@ -58,36 +58,36 @@ const _: () = assert!(size_of::<ArchivedMoment>() == 44, "the archive's layout")
 const _: () = assert!(align_of::<ArchivedMoment>() == 1, "the archive's layout");
 
 impl Moment {
-    /// Returns the content of the moment's object.
+    /// Returns the content of the restore point's object.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let archive = rkyv::to_bytes::<Failure>(self).expect("a moment is far below 2 GiB");
         [&MAGIC[..], &archive].concat()
     }
 
-    /// Validates the content of a moment's object, and returns the archive within it.
+    /// Validates the content of a restore point's object, and returns the archive within it.
     #[must_use]
     pub fn access(content: &[u8]) -> Option<&ArchivedMoment> {
         let moment = rkyv::access::<ArchivedMoment, Failure>(content.strip_prefix(MAGIC)?).ok()?;
         (!moment.marks.is_empty()).then_some(moment)
     }
 
-    /// Stores the moment and reads it back.
+    /// Stores the restore point and reads it back.
     ///
     /// # Errors
-    /// Fails if the store fails, or has another moment at this time.
+    /// Fails if the store fails, or has another restore point at this time.
     pub async fn put(&self, store: &Store) -> Result<(), ObjectError> {
         let (name, content) = (name::moment(self.time), self.encode());
         store.put(&name, &content, ContentHash::of(&content)).await
     }
 }
 
-/// A validated moment from the store, which is read in place.
+/// A validated restore point from the store, which is read in place.
 #[derive(Clone, Debug)]
 pub struct StoredMoment(Vec<u8>);
 
 impl StoredMoment {
-    /// Reads the moment at exactly this time.
+    /// Reads the restore point at exactly this time.
     ///
     /// # Errors
     /// Fails if the object is missing or damaged, or if the store or the key provider fails.
@@ -112,13 +112,13 @@ impl StoredMoment {
         self.archive().time.to_native()
     }
 
-    /// Returns the cluster that made the moment.
+    /// Returns the cluster that made the restore point.
     #[must_use]
     pub fn source(&self) -> Source {
         rkyv::deserialize::<_, Failure>(&self.archive().source).expect("it has only numbers")
     }
 
-    /// Returns the mark of each group, in the order of the groups.
+    /// Returns the barrier of each group, in the order of the groups.
     pub fn marks(&self) -> impl ExactSizeIterator<Item = Mark> {
         let read = |mark| rkyv::deserialize::<_, Failure>(mark).expect("it has only numbers");
         self.archive().marks.iter().map(read)

@@ -5,13 +5,13 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Mutant {
-    /// A moment does not confirm that the groups which were idle are still idle.
+    /// A restore point does not confirm that the groups which were idle are still idle.
     IdleGroupUnconfirmed,
-    /// A moment is published before the store has its entries.
+    /// A restore point is published before the store has its entries.
     MomentBeforeItsLog,
     /// A restore cuts each log by the clock in the entries' heads, and not by the ledger's time.
     CutByEntryClock,
-    /// Retention removes the newest state before the period that is kept.
+    /// Retention removes the newest stored snapshot before the period that is kept.
     BaseStateRemoved,
     /// A node uses any store that has its cluster's number, and founds one wherever none is.
     IdentityUnchecked,

@@ -1,7 +1,7 @@
 //! The names of the backup's objects, whose patterns [`cold::kinds`] has.
 //!
-//! Stores list names only in ascending order. A moment's name therefore counts backwards in time,
-//! so that one listing finds the newest moment at or before any time.
+//! Stores list names only in ascending order. A restore point's name therefore counts backwards in
+//! time, so that one listing finds the newest restore point at or before any time.
 
 use std::ops::Range;
 
@@ -9,27 +9,27 @@ use cold::kinds::Kind;
 use cold::name::ContentHash;
 use raft::old_history::INDEX_FILES;
 
-/// The prefix of the names of all moments.
+/// The prefix of the names of all restore points.
 pub const MOMENTS: &str = Kind::Moment.row().place;
 
-/// The nanoseconds in an hour. Each hour's moments share a directory in a store that is a folder.
+/// The nanoseconds in an hour. Each hour's restore points share a directory in a store that is a folder.
 pub const HOUR_NS: u64 = 3_600_000_000_000;
 
-/// Returns the name of the moment at this time, in nanoseconds since the Unix epoch.
+/// Returns the name of the restore point at this time, in nanoseconds since the Unix epoch.
 #[must_use]
 pub fn moment(time: u64) -> String {
     let hour = u64::MAX / HOUR_NS - time / HOUR_NS;
     format!("{MOMENTS}{hour:07}/{:020}", u64::MAX - time)
 }
 
-/// Returns the time in a moment's name, or `None` if the name is not that of a moment.
+/// Returns the time in a restore point's name, or `None` if the name is not that of a restore point.
 #[must_use]
 pub fn time_of_moment(name: &str) -> Option<u64> {
     let time = u64::MAX - name.rsplit_once('/')?.1.parse::<u64>().ok()?;
     (moment(time) == name).then_some(time)
 }
 
-/// Returns the name of the leap over this span of the ledger's time.
+/// Returns the name of the object that records a *leap*: a span that the ledger's time has skipped.
 pub(crate) fn leap(span: &Range<u64>) -> String {
     format!(
         "{}{:020}-{:020}",
@@ -46,15 +46,15 @@ pub(crate) fn span_of_leap(name: &str) -> Option<Range<u64>> {
     (!span.is_empty() && leap(&span) == name).then_some(span)
 }
 
-/// The position of a state in its group's history, which the state's name contains.
+/// The position of a stored snapshot in its group's log, which the stored snapshot's name contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct StateName {
-    /// The group to which the state belongs.
+    /// The group to which the stored snapshot belongs.
     pub group: u64,
-    /// The index of the last entry that the state includes.
+    /// The index of the last entry that the stored snapshot includes.
     pub index: u64,
-    /// A time that is not before any timestamp in the state, in nanoseconds since the Unix epoch.
+    /// A time that is not before any timestamp in the stored snapshot, in nanoseconds since the Unix epoch.
     pub time: u64,
 }
 
@@ -65,14 +65,14 @@ impl StateName {
         Self { group, index, time }
     }
 
-    /// Returns the name of the state's object.
+    /// Returns the name of the stored snapshot's object.
     #[must_use]
     pub fn object(&self) -> String {
         let Self { group, index, time } = self;
         format!("{}{index:020}-{time:020}", states_of(*group))
     }
 
-    /// Parses the name of an object, which is `None` unless it is a state of this group.
+    /// Parses the name of an object, which is `None` unless it is a stored snapshot of this group.
     #[must_use]
     pub fn parse(group: u64, name: &str) -> Option<Self> {
         let (index, time) = name.strip_prefix(&states_of(group))?.split_once('-')?;
@@ -81,7 +81,7 @@ impl StateName {
     }
 }
 
-/// Returns the prefix of the names of a group's states.
+/// Returns the prefix of the names of a group's stored snapshots.
 #[must_use]
 pub fn states_of(group: u64) -> String {
     Kind::State.prefix(group)
@@ -103,9 +103,9 @@ pub fn chapters_of(group: u64) -> String {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Owner {
-    /// The snapshot at this log index. Its blocks belong to no state at another index.
+    /// The snapshot at this log index. Its blocks belong to no stored snapshot at another index.
     Snapshot(u64),
-    /// The chapter with this number, which all later states share.
+    /// The chapter with this number, which all later stored snapshots share.
     Chapter(u64),
 }
 

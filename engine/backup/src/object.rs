@@ -72,7 +72,7 @@ impl Store {
     }
 
     /// Checks that an object has this content. Damage counts as the object's only if two reads in a row
-    /// show the same, because a spell of bad reads would otherwise use up a block's copy numbers.
+    /// show the same, because a series of bad reads would otherwise use up a block's copy numbers.
     async fn read_back(
         &self,
         name: &str,
@@ -175,7 +175,7 @@ impl Store {
     }
 
     /// Returns those of the `names` with this prefix that the store does not have. It lists only
-    /// around them. A listing may be stale, so it asks for each name that is not listed.
+    /// around them. A listing may be stale, so it sends a request for each name that is not listed.
     ///
     /// # Errors
     /// Fails if the store fails.
@@ -231,7 +231,7 @@ impl Store {
     }
 
     /// Returns the newest manifest of a group's log, which lists at least the segments that overlap
-    /// `indexes`. `known` is any earlier state of that manifest, or [`Manifest::empty`].
+    /// `indexes`. `known` is any earlier version of that manifest, or [`Manifest::empty`].
     ///
     /// # Errors
     /// Fails if the manifest is damaged or the store fails.

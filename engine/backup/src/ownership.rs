@@ -54,7 +54,7 @@ pub enum ClaimError {
         "the store that was at this address is gone; mount its share, or put its objects back. If they are lost, {NEW_PREFIX}"
     )]
     Gone,
-    /// Another store of the same history has taken the place of the one that the node was using.
+    /// Another store of the same timeline has replaced the one that the node was using.
     #[error(
         "another store of this cluster has taken the place of the one at this address; put that one back, or restart the node"
     )]
@@ -71,8 +71,8 @@ impl ClaimError {
     }
 }
 
-/// Makes sure that the store is this cluster's, and takes it if it is nobody's. Every procedure
-/// that writes must call this first.
+/// Makes sure that the store is this cluster's, and takes ownership if it has no owner. Every
+/// procedure that writes must call this first.
 ///
 /// # Errors
 /// Fails if the store belongs to another cluster or cannot be read.

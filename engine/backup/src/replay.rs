@@ -98,7 +98,7 @@ pub enum ReplayError {
     /// A file of the old history is neither in the backup nor on the disk.
     #[error("the backup of group {group} has no intact copy of the file {file} of its old history")]
     OldHistory {
-        /// The group whose history is incomplete.
+        /// The group whose old history is incomplete.
         group: u64,
         /// The file's number, with which the name of its object begins.
         file: u64,
@@ -108,7 +108,7 @@ pub enum ReplayError {
         "{cause}; it has old transfers of group {group}, which the stored log cannot give either"
     )]
     ChapterLost {
-        /// The group whose history is incomplete.
+        /// The group whose old history is incomplete.
         group: u64,
         /// The chapter's object and its defect.
         cause: ObjectError,
@@ -120,11 +120,11 @@ pub enum ReplayError {
     Diverged {
         /// The group that differs.
         group: u64,
-        /// The index of the moment's mark.
+        /// The index of the restore point's barrier.
         index: u64,
         /// The digest of the replayed ledger.
         found: u128,
-        /// The digest in the moment.
+        /// The digest in the restore point.
         expected: u128,
     },
 }
@@ -179,7 +179,7 @@ pub async fn replay<M: Machine>(
     Ok(restored)
 }
 
-/// One group on its way through the backup.
+/// The replay of one group's backup.
 pub struct Replay<M> {
     group: u64,
     groups: u64,
@@ -318,8 +318,8 @@ impl<M: Machine> Replay<M> {
         self.complete_old_history(files, machine).await
     }
 
-    /// Compares the state with the route's mark, unless [`Self::advance`] has done so on the same
-    /// route. The state is saved, brought to the mark and then loaded again, so it does not change.
+    /// Compares the state with the route's barrier, unless [`Self::advance`] has done so on the same
+    /// route. The state is saved, brought to the barrier and then loaded again, so it does not change.
     ///
     /// # Errors
     /// Fails if the digests differ, or like [`Self::advance`].
@@ -557,7 +557,7 @@ impl<M: Machine> Replay<M> {
     }
 }
 
-/// Returns the segments of a route that hold the entries from after `applied` to the mark.
+/// Returns the segments of a route that hold the entries from after `applied` to the barrier.
 fn after(route: &GroupRoute, applied: u64) -> impl Iterator<Item = Segment> {
     let is_needed = move |one: &Segment| applied < one.last.min(route.mark.index);
     route.segments.iter().copied().filter(is_needed)

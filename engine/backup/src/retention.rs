@@ -1,17 +1,17 @@
-//! Retention, which removes states, blocks and moments without making a kept time unrestorable.
+//! Retention, which removes stored snapshots, blocks and restore points without making a kept time unrestorable.
 //!
-//! An object goes only for one of two reasons, and each removal is safe on its own. So a crash at
-//! any step does no harm, and neither does a second leader with an older view.
+//! An object is removed only for one of two reasons, and each removal is safe on its own. So a
+//! crash at any step does no harm, and neither does a second leader with an older view.
 //!
-//! - **Thinning.** An older state with unbroken log stands in for a state, and a later moment with
-//!   unbroken log for a moment. Stand-ins always lie in the same direction, so two leaders cannot
-//!   each remove the object on which the other relies.
-//! - **Expiry.** The *horizon* is the start of the kept period, or the newest moment if that is
-//!   older. Moments before it go, and so do the states and the log before its base. That base is
-//!   always a state that thinning never removes.
+//! - **Thinning.** An older stored snapshot with unbroken log stands in for a stored snapshot, and
+//!   a later restore point with unbroken log for a restore point. Substitutes always lie in the
+//!   same direction, so two leaders cannot each remove the object on which the other relies.
+//! - **Expiry.** The *horizon* is the start of the kept period, or the newest restore point if that
+//!   is older. Restore points before it are removed, and so are the stored snapshots and the log
+//!   before its base. That base is always a stored snapshot that thinning never removes.
 //!
-//! Chapters are never removed, because every later state needs them. No decision trusts the node's
-//! clock: `ages` has the ages of times, and the store's own clock has those of objects and locks.
+//! Chapters are never removed, because every later stored snapshot needs them. No decision trusts the
+//! node's clock: `ages` has the ages of times, and the store's own clock has those of objects and locks.
 
 mod ages;
 mod locks;
@@ -49,7 +49,7 @@ pub(crate) const fn period_of(policy: Policy) -> Option<u64> {
     }
 }
 
-/// The oldest time that must stay restorable, and the moment that restores it.
+/// The oldest time that must stay restorable, and the restore point that restores it.
 struct Horizon {
     time: u64,
     moment: StoredMoment,
@@ -72,7 +72,7 @@ async fn horizon(
         match StoredMoment::get(store, found).await {
             Ok(moment) => return Ok(Some(Horizon { time, moment })),
             Err(error) if error.is_loss() => from = found.checked_add(1),
-            // Millions of later moments may have the same key, so none of them is tried.
+            // Millions of later restore points may have the same key, so none of them is tried.
             Err(error) if error.is_of_keys() => break,
             Err(error) => return Err(error),
         }
@@ -80,7 +80,7 @@ async fn horizon(
     Ok(None)
 }
 
-/// Reads a moment. Returns `None` if it is lost or its key is.
+/// Reads a restore point. Returns `None` if it is lost or its key is.
 async fn read_moment(store: &Store, time: u64) -> Result<Option<StoredMoment>, ObjectError> {
     match StoredMoment::get(store, time).await {
         Err(error) if error.is_permanent() => Ok(None),

@@ -1,11 +1,11 @@
 //! The route by which a standby follows a backup, and the times at which it looks for one.
 //!
-//! The catalog's route checks every chapter of a base, so its cost grows with the ledger. A standby
-//! has the state already, and needs only the segments after it.
+//! The catalog's route checks every chapter of a base snapshot, so its cost grows with the ledger.
+//! A standby has the state already, and needs only the segments after it.
 //!
-//! Only a listing finds a new moment, and a listing costs as much as twelve reads. So the listings
-//! become rare while the ledger does not change. A change is noticed between them by asking for the
-//! next edit of a manifest, whose name is known in advance.
+//! Only a listing finds a new restore point, and a listing costs as much as twelve reads. So the
+//! listings become rare while the ledger does not change. A change is noticed between them by
+//! probing for the next edit of a manifest, whose name is known in advance.
 
 use std::collections::BTreeSet;
 
@@ -22,13 +22,13 @@ use crate::runner::{InOrder, Store};
 
 const SECOND: u64 = 1_000_000_000;
 
-/// The least and the most time between two listings. A cluster stores its moments as often when it
-/// is busy and when it is idle.
+/// The least and the most time between two listings. A cluster stores its restore points as often
+/// when it is busy and when it is idle.
 const LIST_NS_MIN: u64 = 2 * SECOND;
 const LIST_NS_MAX: u64 = 60 * SECOND;
 
-/// The time between two questions for an edit. They go to the group that has changed last, and after
-/// a quiet minute to the groups in turn.
+/// The time between two probes for an edit. They go to the group that has changed last, and after a
+/// quiet minute to the groups in turn.
 const PROBE_NS: u64 = 4 * SECOND;
 
 /// The most by which a ledger's time after an entry can be before the time in the entry's head.
@@ -40,14 +40,14 @@ const LOG_BYTES_MAX: u64 = 256 << 20;
 /// The number of manifests that are read concurrently.
 const GROUPS_AT_ONCE: usize = 16;
 
-/// Returns a route without bases to the newest moment, for groups that have applied the entries up
-/// to the indexes in `applied`. Returns `None` if the catalog must find a route instead.
+/// Returns a route without bases to the newest restore point, for groups that have applied the
+/// entries up to the indexes in `applied`. Returns `None` if the catalog must find a route instead.
 ///
 /// `manifests` keeps the groups' manifests between calls, so that only their new edits are read. It
 /// is empty at first.
 ///
 /// # Errors
-/// Fails if the moment or a manifest cannot be read.
+/// Fails if the restore point or a manifest cannot be read.
 pub async fn route_onward(
     store: &Store,
     applied: &[u64],
@@ -103,7 +103,7 @@ async fn onward(
     }))
 }
 
-/// The memory from which a standby decides when to look for a new moment.
+/// The schedule by which a standby decides when to look for a new restore point.
 #[derive(Debug, Default)]
 #[doc(hidden)]
 pub struct Pace {
@@ -118,8 +118,8 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// Returns true if it is time to look for a new moment. It may be called as often as one likes.
-    /// `manifests` are those of [`route_onward`].
+    /// Returns true if it is time to look for a new restore point. It may be called as often as one
+    /// likes. `manifests` are those of [`route_onward`].
     pub async fn is_due(&mut self, store: &Store, manifests: &mut Vec<Manifest>) -> bool {
         let now = store.now();
         let listed_at = self.listed_at.unwrap_or_else(|| {
@@ -171,11 +171,11 @@ async fn has_new_edit(store: &Store, manifest: &mut Manifest) -> bool {
     newest.map(|newest| *manifest = newest).is_ok()
 }
 
-/// Returns false if a route to a later moment does not continue the history in which a standby has
-/// reached the moment at `time`. `marks` has the index and the time of that moment's marks.
+/// Returns false if a route to a later restore point does not continue the timeline in which a standby has
+/// reached the restore point at `time`. `marks` has the index and the time of that restore point's barriers.
 ///
-/// A store that still has the moment has its history. Otherwise the stored log must have the marks.
-/// Where that log is gone too, nothing speaks against the route.
+/// A store that still has the restore point has its timeline. Otherwise the stored log must have
+/// the barriers. Where that log is gone too, the route is accepted.
 ///
 /// # Errors
 /// Fails if the store fails.

@@ -1,8 +1,8 @@
-//! A state, which is a group's snapshot together with its chapters.
+//! A stored snapshot, which is a group's snapshot file together with its chapters in the object store.
 //!
-//! Each file is cut into *blocks*, and each block is an object of its own. The state's object has a
-//! table of these blocks. It is stored last, so a state that exists is complete. No object needs a
-//! multipart upload, and an interrupted upload or download continues at the next block.
+//! Each file is cut into *blocks*, and each block is an object of its own. The stored snapshot's object
+//! has a table of these blocks. It is stored last, so a stored snapshot that exists is complete. No
+//! object needs a multipart upload, and an interrupted upload or download continues at the next block.
 
 use cold::name::ContentHash;
 use rkyv::rancor::Failure;
@@ -36,7 +36,7 @@ pub struct Block {
     pub copy: u8,
 }
 
-/// A snapshot or a chapter.
+/// A snapshot file or a chapter.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct File {
@@ -48,15 +48,15 @@ pub struct File {
     pub blocks: Vec<Block>,
 }
 
-/// The content of a state's object.
+/// The content of a stored snapshot's object.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct State {
     /// The number of the cluster.
     pub cluster: u64,
-    /// The group to which the state belongs.
+    /// The group to which the stored snapshot belongs.
     pub group: u64,
-    /// The index of the last entry that the state includes.
+    /// The index of the last entry that the stored snapshot includes.
     pub index: u64,
     /// The term of that entry.
     pub term: u64,
@@ -82,20 +82,20 @@ const _: () = assert!(size_of::<ArchivedState>() == 112, "the archive's layout")
 const _: () = assert!(align_of::<ArchivedState>() == 1, "the archive's layout");
 
 impl State {
-    /// Returns the name under which the state is stored.
+    /// Returns the name under which the stored snapshot is stored.
     #[must_use]
     pub const fn name(&self) -> StateName {
         StateName::new(self.group, self.index, self.time)
     }
 
-    /// Returns the content of the state's object.
+    /// Returns the content of the stored snapshot's object.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let archive = rkyv::to_bytes::<Failure>(self).expect("a state is far below 2 GiB");
         [&MAGIC[..], &archive].concat()
     }
 
-    /// Validates the content of a state's object, and returns the archive within it.
+    /// Validates the content of a stored snapshot's object, and returns the archive within it.
     #[must_use]
     pub fn access(content: &[u8]) -> Option<&ArchivedState> {
         let state = rkyv::access::<ArchivedState, Failure>(content.strip_prefix(MAGIC)?).ok()?;
@@ -110,22 +110,22 @@ impl State {
         .then_some(state)
     }
 
-    /// Stores the state's object and reads it back. All its blocks must be in the store.
+    /// Stores the stored snapshot's object and reads it back. All its blocks must be in the store.
     ///
     /// # Errors
-    /// Fails if the store fails, or has another state under this name.
+    /// Fails if the store fails, or has another stored snapshot under this name.
     pub async fn put(&self, store: &Store) -> Result<(), ObjectError> {
         let (name, content) = (self.name().object(), self.encode());
         store.put(&name, &content, ContentHash::of(&content)).await
     }
 }
 
-/// A validated state from the store, which is read in place.
+/// A validated stored snapshot from the store, which is read in place.
 #[derive(Clone, Debug)]
 pub struct StoredState(Vec<u8>);
 
 impl StoredState {
-    /// Reads a state's object.
+    /// Reads a stored snapshot's object.
     ///
     /// # Errors
     /// Fails if the object is missing or damaged, or if the store or the key provider fails.
@@ -147,7 +147,7 @@ impl StoredState {
     }
 }
 
-/// Returns the names of a group's states, oldest first.
+/// Returns the names of a group's stored snapshots, oldest first.
 ///
 /// # Errors
 /// Fails if the store fails.

@@ -1,13 +1,13 @@
 //! The uploader, which does all the work that a node's leaders have for the object store.
 //!
 //! It combines the cold tier's scheduler, which uploads, finds and merges sealed segments, with the
-//! procedures that survey a group, store its states and apply its retention. A node runs it in its
-//! offload thread, and the simulator runs it in simulated time. Both only pass the calls of
-//! [`shard::history::offload::StoreClient`] to it, and its answers back to the group's core.
+//! procedures that survey a group, store its stored snapshots and apply its retention. A node runs
+//! it in its offload thread, and the simulator runs it in simulated time. Both only pass the calls
+//! of [`shard::history::offload::StoreClient`] to it, and its answers back to the group's core.
 //!
 //! - Every request passes the [`Guard`], and every survey begins with the store's identity.
-//! - Segments go before states in every turn, and states keep only a few requests in flight.
-//! - A group's chores run after its retention, which says how much of the log may expire.
+//! - Segments go before stored snapshots in every turn, and stored snapshots keep only a few requests in flight.
+//! - A group's store maintenance runs after its retention, which says how much of the log may expire.
 
 mod identifying;
 mod old_history;
@@ -50,7 +50,7 @@ const REFUSED_FOR_NS: u64 = 60_000_000_000;
 /// The settings of an uploader.
 #[non_exhaustive]
 pub struct Settings {
-    /// The settings of chores.
+    /// The settings of store maintenance.
     pub plan: Plan,
     /// The retention of new objects.
     pub policy: Policy,
@@ -70,7 +70,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Returns the settings for these chores, without encryption and without expiry.
+    /// Returns the settings for this store maintenance, without encryption and without expiry.
     #[must_use]
     pub const fn new(plan: Plan) -> Self {
         Self {
@@ -109,10 +109,10 @@ enum Work {
 #[derive(Default)]
 struct Group {
     has_backup: bool,
-    /// The Unix time in seconds at which retention and chores are due, or the maximum while
-    /// retention runs.
+    /// The Unix time in seconds at which retention and store maintenance are due, or the maximum
+    /// while retention runs.
     chores_at: u64,
-    /// The chapters that a failed upload of a state has stored.
+    /// The chapters that a failed upload of a stored snapshot has stored.
     stored_chapters: BTreeMap<u64, File>,
 }
 
@@ -128,9 +128,9 @@ pub struct Uploader<S> {
     chores_every: u64,
     grace: u64,
     expectation: Expectation,
-    /// The groups in whose names cores have asked for the store's standing, with the last answers.
+    /// The groups for which cores have requested the store's status, each with the status that was last reported.
     standings: BTreeMap<u64, Standing>,
-    /// The orders to identify the store that wait for the next turn: the group, the origin, and
+    /// The commands to identify the store that wait for the next turn: the group, the origin, and
     /// whether the group's survey has passed.
     identifications: Vec<(u64, Option<u64>, bool)>,
     surveys: Queue,

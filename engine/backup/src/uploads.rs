@@ -1,10 +1,10 @@
-//! Stores a leader's snapshot and chapters as a state.
+//! Uploads a leader's snapshot file and chapters as a stored snapshot.
 //!
-//! - A chapter that the newest stored state has is not read again, unless the store has lost it.
+//! - A chapter that the newest stored snapshot has is not read again, unless the store has lost it.
 //! - Only a few blocks are in memory at a time.
 //! - Every file that is read must match the hash in the node's manifest. A chapter is checked before
 //!   it is stored, because a damaged copy would hide an intact one that the store has.
-//! - The state's own object is stored last, after all its blocks are stored and locked.
+//! - The stored snapshot's own object is stored last, after all its blocks are stored and locked.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ const DAY_SECONDS: u64 = 86_400;
 /// answer is `None` if that piece cannot be read.
 pub type Files = Port<(Name, u64, usize), Option<Bytes>>;
 
-/// The reason why a state was not stored.
+/// The reason why a snapshot was not stored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum UploadError {
@@ -47,7 +47,7 @@ pub enum UploadError {
     Object(#[from] ObjectError),
 }
 
-/// A state that is to be stored.
+/// A snapshot that is to be stored.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct StateUpload {
@@ -62,7 +62,7 @@ pub struct StateUpload {
 }
 
 impl StateUpload {
-    /// Creates the first attempt to store a state.
+    /// Creates the first attempt to store a snapshot.
     #[must_use]
     pub const fn new(cluster: u64, manifest: Manifest, time: u64) -> Self {
         Self {
@@ -74,8 +74,8 @@ impl StateUpload {
     }
 }
 
-/// Stores the blocks that the newest stored state lacks, and then the state. It does nothing if the
-/// store has a state at that index or a later one.
+/// Stores the blocks that the newest stored snapshot lacks, and then the stored snapshot. It does
+/// nothing if the store has a stored snapshot at that index or a later one.
 ///
 /// # Errors
 /// Fails if the store fails or a file is damaged. It can be repeated at any time.
@@ -142,7 +142,7 @@ pub async fn store_state(
     Ok(lock_state(store, state.name(), policy).await?)
 }
 
-/// Returns the chapters of a stored state by number, and the end of their locks.
+/// Returns the chapters of a stored snapshot by number, and the end of their locks.
 async fn chapters_of(
     store: &Store,
     name: Option<StateName>,
@@ -274,8 +274,8 @@ async fn store_block(
     Ok((block, bytes))
 }
 
-/// Returns the Unix time in seconds until which a new state is locked. A state is the base of the
-/// times that follow it, so its lock outlasts the period. Retention extends it if need be.
+/// Returns the Unix time in seconds until which a new stored snapshot is locked. A stored snapshot is the
+/// base of the times that follow it, so its lock outlasts the period. Retention extends it if need be.
 fn lock_end(store: &Store, period: u64) -> u64 {
     let margin = period.div_ceil(2).min(DAY_SECONDS);
     (store.second() + margin).saturating_add(period)
@@ -288,8 +288,8 @@ async fn lock_state(store: &Store, name: StateName, policy: Policy) -> Result<()
     }
 }
 
-/// Locks the blocks of a state. The chapters that are not `new` are locked until `chapters_until`
-/// already. Chapters get twice the period, so that most states need to lock only their new ones.
+/// Locks the blocks of a stored snapshot. The chapters that are not `new` are locked until `chapters_until`
+/// already. Chapters get twice the period, so that most stored snapshots need to lock only their new ones.
 async fn lock_blocks(
     store: &Store,
     state: &mut State,

@@ -1,7 +1,8 @@
-//! Reads every moment, state, block and file of old history of a backup, and checks all their hashes.
+//! Reads every restore point, stored snapshot, block and file of old history of a backup, and
+//! checks all their hashes.
 //!
 //! It never writes. Retention may run at the same time, so an object counts as missing only if the
-//! state that names it still exists.
+//! stored snapshot that names it still exists.
 
 mod old_history;
 
@@ -19,7 +20,7 @@ use crate::name::{self, Owner, StateName};
 use crate::runner::{InOrder, Store};
 use crate::state::{self, StoredState};
 
-/// The numbers of moments and of blocks that are read concurrently.
+/// The numbers of restore points and of blocks that are read concurrently.
 const MOMENTS_AT_ONCE: usize = 32;
 const BLOCKS_AT_ONCE: usize = 8;
 
@@ -31,15 +32,15 @@ pub struct Verification<'a> {
     limits: Limits,
     /// The files of the current group that could not be decrypted, by the hash of their content.
     sealed: BTreeMap<[u8; 32], String>,
-    /// The number of moments that were read.
+    /// The number of restore points that were read.
     pub moments: u64,
-    /// The number of states that were read.
+    /// The number of stored snapshots that were read.
     pub states: u64,
-    /// The number of blocks that were read. A chapter that several states share counts once.
+    /// The number of blocks that were read. A chapter that several stored snapshots share counts once.
     pub blocks: u64,
     /// The objects that are missing or damaged, and the files of old history whose key is gone.
     pub defects: Vec<ObjectError>,
-    /// The states that need chapters whose loss was accepted only later.
+    /// The stored snapshots that need chapters whose loss was accepted only later.
     pub outdated: Vec<StateName>,
     /// The numbers of the files of old history.
     pub old_history: OldHistory,
@@ -51,7 +52,7 @@ pub struct Verification<'a> {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OldHistory {
-    /// The chapters that the store lists, including those that states have.
+    /// The chapters that the store lists, including those that stored snapshots have.
     pub chapters: u64,
     /// The files of volumes that the store lists.
     pub volume_files: u64,
@@ -63,8 +64,8 @@ pub struct OldHistory {
 
 impl<'a> Verification<'a> {
     /// Begins a verification, which calls `progress` with the number of objects that it has read.
-    /// Without keys, it checks only the checksums of encrypted objects. It then misses absent blocks
-    /// of snapshots, and files of old history that have changed places.
+    /// Without keys, it checks only the checksums of encrypted objects. It then misses absent
+    /// blocks of snapshots, and files of old history that were swapped with each other.
     #[must_use]
     pub fn new(store: &'a Store, has_keys: bool, progress: &'a dyn Fn(u64)) -> Self {
         Self {
@@ -111,7 +112,7 @@ impl<'a> Verification<'a> {
         Ok(())
     }
 
-    /// Checks the store's identity and all moments.
+    /// Checks the store's identity and all restore points.
     ///
     /// # Errors
     /// Fails if the store or the key provider fails.
@@ -164,7 +165,7 @@ impl<'a> Verification<'a> {
         }
     }
 
-    /// Checks all states of a group, the blocks that they name, and its old history.
+    /// Checks all stored snapshots of a group, the blocks that they name, and its old history.
     ///
     /// # Errors
     /// Fails if the store or the key provider fails.
@@ -221,8 +222,8 @@ impl<'a> Verification<'a> {
         Ok(())
     }
 
-    /// Checks the blocks of a state whose names are not in `seen`, and adds their names. It also adds
-    /// the state's chapters to `chapters`.
+    /// Checks the blocks of a stored snapshot whose names are not in `seen`, and adds their names.
+    /// It also adds the stored snapshot's chapters to `chapters`.
     async fn check_blocks(
         &mut self,
         state: StateName,

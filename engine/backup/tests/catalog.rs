@@ -10,8 +10,8 @@ use cold::store::{ObjectStore, Task};
 
 use crate::fake_backup::{DAY, HOUR, History, SECOND, START};
 
-/// Returns two groups with a moment and an entry each in the hours 1 to 6, and the states of group
-/// 0 in the hours 2 and 4.
+/// Returns two groups with a restore point and an entry each in the hours 1 to 6, and the stored
+/// snapshots of group 0 in the hours 2 and 4.
 fn six_hours() -> (History, [StateName; 2]) {
     let (mut history, mut states) = (History::new(2), Vec::new());
     for hour in 1..=6 {

@@ -152,7 +152,7 @@ impl History {
         }
     }
 
-    /// Stores the blocks of a state at the group's last entry, and returns the state.
+    /// Stores the blocks of a stored snapshot at the group's last entry, and returns the stored snapshot.
     pub(crate) fn blocks(&mut self, group: u64) -> State {
         let mut state = State::default();
         (state.group, state.index, state.time) = (group, self.last[group as usize], self.wall);
@@ -173,7 +173,7 @@ impl History {
         state.name()
     }
 
-    /// Stores a moment with each group's last entry, and returns its time.
+    /// Stores a restore point with each group's last entry, and returns its time.
     pub(crate) fn moment(&mut self) -> u64 {
         let mut moment = Moment::default();
         (moment.time, moment.marks) = (self.wall, vec![Mark::default(); self.last.len()]);
@@ -184,7 +184,7 @@ impl History {
         self.wall
     }
 
-    /// Lets time pass, and stores an entry of each group and a moment.
+    /// Lets time pass, and stores an entry of each group and a restore point.
     pub(crate) fn step(&mut self, nanoseconds: u64) -> u64 {
         self.wall += nanoseconds;
         for group in 0..self.last.len() {

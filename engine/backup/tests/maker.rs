@@ -1,4 +1,4 @@
-//! Tests the moment maker against real ledgers.
+//! Tests the restore point maker against real ledgers.
 
 mod cluster;
 mod cost;
@@ -32,7 +32,7 @@ fn running(groups: u64) -> Cluster {
     cluster
 }
 
-/// Returns whether a restore of the moment contains the entry with this index and timestamp.
+/// Returns whether a restore of the restore point contains the entry with this index and timestamp.
 fn contains(moment: &StoredMoment, group: usize, entry: (u64, u64)) -> bool {
     let (index, time) = entry;
     index <= moment.marks().nth(group).unwrap().index && time <= moment.time()
@@ -177,7 +177,7 @@ fn moments_wait_for_the_store_and_the_groups_and_go_on_without_help() {
         }
     }
 
-    // A leader forgets its mark before it has uploaded it, and nothing changes afterwards.
+    // A leader forgets its barrier before it has uploaded it, and nothing changes afterwards.
     cluster.groups[1].borrow_mut().uploads = false;
     let change = cluster.write(1, 0);
     cluster.pass(5, &[]);

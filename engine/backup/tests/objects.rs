@@ -1,4 +1,4 @@
-//! The names and formats of blocks, states and moments.
+//! The names and formats of blocks, stored snapshots and restore points.
 
 use backup::error::ObjectError;
 use backup::fuzz;
@@ -24,7 +24,7 @@ fn moment(time: u64) -> Moment {
     moment
 }
 
-/// Returns a state whose snapshot and only chapter have one block each.
+/// Returns a stored snapshot whose snapshot and only chapter have one block each.
 fn state() -> State {
     let mut history = History::new(1);
     history.last[0] = 9;

@@ -31,15 +31,15 @@ fn keeper(names: &[&str]) -> Box<FileKeeper> {
     Box::new(FileKeeper::parse(&String::from_iter(names.iter().map(line))).unwrap())
 }
 
-/// A cluster whose keeper stores its old history.
+/// A cluster whose volume maintenance uploads its old history.
 struct Aged {
     cluster: Cluster,
     disk: BTreeMap<u64, Vec<u8>>,
 }
 
 impl Aged {
-    /// Returns an encrypted backup with nine volumes and their parent, and a state in every 25th
-    /// second. Clusters with another `delay` have other timestamps.
+    /// Returns an encrypted backup with nine volumes and their parent, and a stored snapshot in
+    /// every 25th second. Clusters with another `delay` have other timestamps.
     fn new(delay: u64) -> Self {
         let runner = Runner::new(Memory::new().with_keeper(keeper(&["a"])), true);
         let mut history = History::on(runner, 1);
@@ -216,7 +216,7 @@ impl Aged {
         })
     }
 
-    /// Removes the log up to the first state, and so the only way to the first chapters.
+    /// Removes the log up to the first stored snapshot, and so the only way to the first chapters.
     fn expire_first_log(&mut self) {
         let first = self
             .history()
@@ -244,7 +244,7 @@ fn a_restore_makes_any_file_of_the_old_history_again() {
     let whole = aged.objects();
     let (expected, findings) = aged.restore(&MemoryStore::new(0), IN_FULL).unwrap();
     assert_eq!(findings, []);
-    // The log gives chapter 2 from the empty ledger, and chapter 40 from a state.
+    // The log gives chapter 2 from the empty ledger, and chapter 40 from a stored snapshot.
     for file in aged.samples().into_iter().chain([40]) {
         for harm in HARMS {
             let (name, disk) = (aged.harm(&whole, file, harm), MemoryStore::new(file));
@@ -271,7 +271,7 @@ fn a_restore_ends_although_the_old_history_is_that_of_another_cluster() {
         aged.set(&mixed, &["a"]);
         assert!(!aged.defects(true, true).is_empty());
         if has_other_chapters {
-            // The older states have some of those chapters, which only a download shows.
+            // The older stored snapshots have some of those chapters, which only a download shows.
             let names = aged.history().names(&name::states_of(0));
             (names[..2].iter()).for_each(|state| aged.history().runner.objects().lose(state));
         }
@@ -359,7 +359,7 @@ fn a_chapter_that_the_log_cannot_give_fails_a_restore_unless_its_loss_is_accepte
         assert_eq!(refusal, ReplayError::ChapterLost { group: 0, cause });
     }
     let (_, findings) = aged.restore(&MemoryStore::new(1), (false, true)).unwrap();
-    // The only state before chapter 40 has the chapters 2 and 3 as old history, and needs neither.
+    // The only stored snapshot before chapter 40 has the chapters 2 and 3 as old history, and needs neither.
     let cause = ObjectError::Missing(name::history_block(0, 40, 0, 0));
     let (group, chapters) = (0, 2..4);
     let expected = [

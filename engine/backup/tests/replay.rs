@@ -51,7 +51,7 @@ pub(crate) struct Cluster {
     pub(crate) history: History,
     pub(crate) machine: Sessions<Ledger>,
     pub(crate) chapters: Vec<Vec<u8>>,
-    /// True if a state stores each chapter as two blocks, which old history would not do.
+    /// True if a stored snapshot has each chapter as two blocks, which old history would not do.
     pub(crate) splits_chapters: bool,
     level: u8,
     /// For each batch of transfers, its first timestamp and the ledger's digest before it.
@@ -59,7 +59,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Runs for `seconds` seconds, with a moment in each, and a state in every fifth.
+    /// Runs for `seconds` seconds, with a restore point in each, and a stored snapshot in every fifth.
     pub(crate) fn after(seconds: u64) -> Self {
         let mut cluster = Self::on(History::new(1));
         for second in 1..=seconds {

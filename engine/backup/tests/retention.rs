@@ -49,7 +49,7 @@ impl History {
         }
     }
 
-    /// Stores an entry, a moment and a state of group 0, at this interval.
+    /// Stores an entry, a restore point and a stored snapshot of group 0, at this interval.
     fn states_every(&mut self, hours: u64, count: u64) -> Vec<StateName> {
         let mut next = |_| {
             self.step(hours * HOUR);
@@ -275,7 +275,7 @@ struct Run {
     history: History,
     random: ChaCha8Rng,
     policy: Policy,
-    /// The times that could be restored when their moment was stored.
+    /// The times that could be restored when their restore point was stored.
     times: Vec<u64>,
     uploads: Vec<State>,
     /// The procedures of present and former leaders, each with the group whose log it lets expire.

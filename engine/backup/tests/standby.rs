@@ -1,4 +1,4 @@
-//! The requests of a standby, and the histories that it refuses.
+//! The requests of a standby, and the timelines that it refuses.
 
 use backup::catalog::{Route, RouteError};
 use backup::name;
@@ -10,7 +10,7 @@ use crate::replay::Cluster;
 
 const GROUPS: u64 = 3;
 
-/// A standby that applies nothing, and only asks the store as a real one does.
+/// A standby that applies nothing, and only polls the store as a real one does.
 #[derive(Default)]
 struct Follower {
     pace: Pace,

@@ -1,4 +1,4 @@
-//! The uploader's surveys, states and chores, as the leader of group 0 drives them.
+//! The uploader's surveys, stored snapshots and store maintenance, as the leader of group 0 drives them.
 
 mod identities;
 mod old_copies;
@@ -140,7 +140,7 @@ impl Leader {
         matches!(self.run(), Some(Answer::Uploaded(result)) if result.receipt.is_some())
     }
 
-    /// Orders a state with this many chapters, whose files are made unless they exist.
+    /// Requests the upload of a snapshot with this many chapters, whose files are made unless they exist.
     fn order_state(&mut self, index: u64, chapters: u64) {
         let mut file =
             |name: Name| FileId::of(self.files.entry(name).or_insert(name.to_string().into()));

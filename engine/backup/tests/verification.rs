@@ -11,7 +11,7 @@ use cold::store::{ObjectStore, Task};
 
 use crate::fake_backup::{HOUR, History};
 
-/// Returns an encrypted backup with two segments, two moments, two states and three blocks.
+/// Returns an encrypted backup with two segments, two restore points, two stored snapshots and three blocks.
 fn encrypted() -> History {
     let mut history = History::encrypted("first");
     for _ in 0..2 {
@@ -21,7 +21,7 @@ fn encrypted() -> History {
     history
 }
 
-/// Returns the numbers of moments, states and blocks, and the names of the objects with defects.
+/// Returns the numbers of restore points, stored snapshots and blocks, and the names of the objects with defects.
 fn verify(history: &mut History, has_keys: bool) -> Result<([u64; 3], Vec<String>), ObjectError> {
     history.run(async |store| {
         let mut done = Verification::new(store, has_keys, &|_| {});

@@ -107,7 +107,7 @@ pub struct Ledger {
     keeper: Option<Keeper>,
     /// The highest horizon that the owner has seen in entries that were not applied yet.
     expected: Horizon,
-    /// The cluster in which the history must get an origin; see `Conditions::origin_in`.
+    /// The cluster in which the timeline must get an origin; see `Conditions::origin_in`.
     origin_in: Option<u64>,
 }
 
@@ -368,7 +368,7 @@ impl Ledger {
         self.took(times, events.len());
     }
 
-    /// Applies a command whose payload has no name in it.
+    /// Applies a command whose payload does not name a caller.
     fn apply_by(&mut self, caller: Option<Caller>, command: Command<'_>, reply: &mut Vec<u8>) {
         match Request::parse(command.operation, command.payload) {
             Ok(Request::Write(
@@ -421,7 +421,7 @@ impl Ledger {
         reply: &mut Vec<u8>,
         mut execute: impl FnMut(&mut Transacting<'_>, usize) -> Answer,
     ) {
-        // A restore takes or leaves a whole command by its start, which is before its expiries.
+        // A restore includes or omits a whole command by its first timestamp, which precedes its expiries.
         let start = time.min(COMMAND_TIME_MAX).max(self.timestamp + 1);
         let keeps_order = self.books.features.backup;
         let at = self.begin(time);
@@ -794,7 +794,7 @@ impl StateMachine for Ledger {
         if self.growth.is_some() && self.books.needs(&self.grown()) {
             return Some((self.time(), operation::RAISE_LIMITS));
         }
-        // The audit trail must show a restore, also in a cluster whose store does not ask for an origin.
+        // The audit trail must show a restore, also in a cluster whose store does not require an origin.
         let cluster = self.cluster.filter(|_| self.group == 0);
         if cluster.is_some_and(|cluster| self.books.restored_from(cluster).is_some()) {
             return Some((self.time(), SET_ORIGIN));

@@ -82,7 +82,7 @@ macro_rules! describe {
             }
 
             /// Returns the two numbers under which a session executes this write exactly once. With
-            /// the second one, the session's origin follows the body.
+            /// the second one, the client's identity follows the body.
             #[must_use]
             pub const fn session_numbers(&self) -> Option<[u8; 2]> {
                 match self.number {
@@ -102,7 +102,7 @@ operation_table!(describe);
 pub enum Role {
     /// An application, which moves money.
     Client,
-    /// A reader of the books.
+    /// An auditor, who only reads.
     Auditor,
     /// An administrator of the cluster.
     Operator,

@@ -1,4 +1,4 @@
-//! Writes the books as snapshots and chapters, and restores them from those files.
+//! Writes the ledger's state as snapshots and chapters, and restores it from those files.
 
 pub(crate) mod chapter_writer;
 pub(crate) mod gathering;

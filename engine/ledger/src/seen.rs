@@ -6,7 +6,7 @@
 //! - A request to close the time a little beyond those limits waits. Lowering its timestamp would
 //!   end its query before writes that were acknowledged.
 //! - From level 5 on, a request to reserve or resolve waits too. Lowering its timestamp could put a
-//!   post before its decision, and a restore could then halve the chain.
+//!   post before its decision, and a restore could then include only part of the chain.
 
 use raft::sender::Sender;
 use zerocopy::IntoBytes;

@@ -1,5 +1,5 @@
-//! The tables of one group, which together are its books: accounts, transfers, pending transfers,
-//! credit limits, open transactions and rules. They store and find rows, and validate nothing.
+//! The tables of one group, which together are the ledger's state: accounts, transfers, pending
+//! transfers, credit limits, open transactions and rules. They store and find rows, and validate nothing.
 
 pub(crate) mod account_table;
 pub(crate) mod active_rules;

@@ -13,9 +13,9 @@
 //!
 //! - Volumes depend only on the chapters. Every replica makes them for itself, any copy is as good
 //!   as another, and a lost one can be made again.
-//! - No file is ever replaced by a newer one, so nothing in the store needs collecting.
+//! - No file is ever replaced by a newer one, so nothing in the store needs garbage collection.
 //! - Readers see only pages in the cache, and every page was verified on its way there. A reader
-//!   that misses a page asks for it, and is run again later.
+//!   that misses a page requests it, and is run again later.
 
 mod band;
 pub(crate) mod cache;

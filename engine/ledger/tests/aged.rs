@@ -1,7 +1,7 @@
 //! A replica with a horizon, together with the disk, the store and the log that its shard would have.
 //!
 //! It gets the same commands as a ledger that keeps everything in memory, and must answer like it.
-//! A command is applied some time after its recall, as on a leader with entries in flight.
+//! A command is applied some time after its prefetch, as on a leader with entries in flight.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -54,7 +54,7 @@ pub(crate) struct Aged {
     /// True once the ledger may answer differently from the one that has lost no rows.
     pub(crate) has_lost_rows: bool,
     pub(crate) store_reads: usize,
-    /// The number of recall entries that were proposed.
+    /// The number of prefetch entries that were proposed.
     pub(crate) recalls: usize,
     pub(crate) last_reply: Vec<u8>,
     orders: Vec<(u64, u64, FileOrder)>,
@@ -112,12 +112,12 @@ impl Aged {
         });
     }
 
-    /// Proposes a command after its recall, and then does a random amount of other work.
+    /// Proposes a command after its prefetch, and then does a random amount of other work.
     pub(crate) fn propose(&mut self, time: u64, operation: u8, payload: &[u8]) -> Result<(), Busy> {
         self.resume(time, operation, payload, None)
     }
 
-    /// Proposes a command whose recall has already made this progress.
+    /// Proposes a command whose prefetch has already made this progress.
     pub(crate) fn resume(
         &mut self,
         time: u64,

@@ -1,4 +1,4 @@
-//! Tests the marks of a backup, and the order of timestamps on which a restore relies.
+//! Tests the barriers of a backup, and the order of timestamps on which a restore relies.
 
 use ledger::Ledger;
 use ledger::instruction::operation as op;
@@ -38,7 +38,7 @@ impl Group {
         Marked::read_from_bytes(&reply).expect("a mark")
     }
 
-    /// Returns the indexes of the newest mark and the newest change, and the first change's time.
+    /// Returns the indexes of the newest barrier and the newest change, and the first change's time.
     fn marks(&self) -> [u64; 3] {
         let marks = query::<Marks>(&self.0, op::GET_MARKS, &[]).remove(0);
         [marks.marked_at, marks.changed_at, marks.first_change].map(|number| number.get())

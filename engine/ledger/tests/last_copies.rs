@@ -1,5 +1,5 @@
-//! Tests that no row loses its last copy on trust, that the store is repaired, and that a loss which
-//! cannot be repaired is reported and can be accepted.
+//! Tests that no row loses its last copy without verification, that the store is repaired, and that
+//! a loss which cannot be repaired is reported and can be accepted.
 
 use std::ops::Range;
 
@@ -79,7 +79,7 @@ fn found(life: &mut Life) -> Vec<LostRows> {
     ask_for_losses(life)
 }
 
-/// Asks until the leader has examined the known losses again, as the command does.
+/// Repeats the query until the leader has examined the known losses again, as the command does.
 fn ask_for_losses(life: &mut Life) -> Vec<LostRows> {
     for _ in 0..300 {
         let reply = life

@@ -113,7 +113,7 @@ impl Dice {
         Total::new(of, per, calendar, most.into())
     }
 
-    /// Draws the rule at this place of a file. Its total is usually of the kind `first_kind + place`.
+    /// Draws the rule at this position in a file. Its total is usually of the kind `first_kind + place`.
     fn rule(&mut self, place: u64, first_kind: u64) -> Rule {
         let (mut rule, fields) = (Rule::default(), Field::ALL.map(|(_, field)| field));
         (rule.name, rule.when) = (format!("rule {place}"), self.conditions());
@@ -356,7 +356,7 @@ impl Run {
             }
             verdicts.extend(self.model.chain(client, &events[first..]));
         }
-        // A ledger that was restored meanwhile has forgotten the demand, so only the old one is asked.
+        // A ledger that was restored meanwhile has forgotten the demand, so only the old one is queried.
         let restored = (self.twin.ledger.take_sites(), self.twin.restored).1;
         let statuses = self.send(client, CREATE_TRANSFERS, events.as_bytes());
         for ((event, verdict), status) in events.iter().zip(&verdicts).zip(&statuses) {

@@ -1,4 +1,4 @@
-//! Tests that every read can be cut into small slices, and still gives the answer of one moment.
+//! Tests that every read can be cut into small slices, and still gives the answer of one instant.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ use crate::commands::{attach_due, attach_next, command, execute, reply_to};
 /// The number of transactions that a bank may begin.
 const TRANSACTIONS: u64 = 60;
 
-/// A ledger whose books keep changing in every way.
+/// A ledger whose tables keep changing in every way.
 struct Bank {
     ledger: Ledger,
     dice: ChaCha8Rng,
@@ -255,8 +255,8 @@ impl Bank {
     }
 }
 
-/// The reads that the next test leaves out. Its bank has no rules, so the reads about them would find
-/// nothing. A trace and a check of ids show the newest states, and promise no single moment.
+/// The reads that the next test leaves out. Its bank has no rules, so the reads about them would
+/// find nothing. A trace and a check of ids show the newest states, and promise no single instant.
 const LEFT_OUT: [u8; 8] = [
     op::GET_RULES,
     op::GET_RESIDENCY,

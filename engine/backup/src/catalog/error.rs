@@ -6,13 +6,13 @@ use crate::error::ObjectError;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RouteError {
-    /// The store has neither moments nor log.
+    /// The store has neither restore points nor log.
     #[error("the store is empty")]
     Empty,
-    /// The store has log but no moment, like every store of a cluster below level 5.
+    /// The store has log but no restore point, like every store of a cluster below level 5.
     #[error("the store has segments of the log but no moment, so it is not a backup")]
     NoMoments,
-    /// The store has moments, but none has a base and an unbroken log for every group.
+    /// The store has restore points, but none has a base snapshot and an unbroken log for every group.
     #[error("the store lacks the states or the log of all its moments")]
     Incomplete,
     /// The time is before all that are kept.
@@ -23,7 +23,7 @@ pub enum RouteError {
         /// The oldest time that can be restored.
         nearest: u64,
     },
-    /// The time is after the newest complete moment.
+    /// The time is after the newest complete restore point.
     #[error("{} is not stored; the newest time that can be restored is {}", utc(*.at), utc(*.nearest))]
     TooLate {
         /// The requested time.
@@ -60,7 +60,7 @@ pub enum RouteError {
         /// The nearest time that can be restored with the given keys.
         nearest: Option<u64>,
     },
-    /// The newest time was asked for, and only an earlier one can be restored.
+    /// The newest time was requested, and only an earlier one can be restored.
     #[error(
         "the newest moment, {}, cannot be restored: {}; {}",
         utc(*.newest),
@@ -68,22 +68,22 @@ pub enum RouteError {
         offer(Some(*.nearest))
     )]
     NewestUnusable {
-        /// The time of the newest moment in the store.
+        /// The time of the newest restore point in the store.
         newest: u64,
         /// The newest time that can be restored.
         nearest: u64,
         /// An object that is missing or damaged, if one is known.
         cause: Option<ObjectError>,
     },
-    /// The newest time was asked for, and the log goes on long after the newest moment.
+    /// The newest time was requested, and the log goes on long after the newest restore point.
     #[error(
         "the stored log goes on until {}, but its moments are lost or were never stored; {}",
         utc(*.marked), offer(Some(*.nearest))
     )]
     MomentsMissing {
-        /// The time of the last mark in the stored log.
+        /// The time of the last barrier in the stored log.
         marked: u64,
-        /// The time of the newest moment.
+        /// The time of the newest restore point.
         nearest: u64,
     },
     /// The store or the key provider failed, so nothing is known about the time.

@@ -1,4 +1,4 @@
-//! The states and the log of one group, as far as the store really has them.
+//! The stored snapshots and the log of one group, as far as the store really has them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Range, RangeInclusive};
@@ -19,9 +19,9 @@ use crate::runner::Store;
 use crate::state::{self, StoredState};
 use crate::tail::entry_near_end;
 
-/// The reason why a moment does not lead to a time.
+/// The reason why a restore point does not lead to a time.
 pub(super) enum Obstacle {
-    /// The store never had a base and the log after it, or has given them up.
+    /// The store never had a base snapshot and the log after it, or has removed them.
     NotKept,
     Object(ObjectError),
 }
@@ -43,7 +43,7 @@ impl Obstacle {
     }
 }
 
-/// A base and the unbroken log after it, which lead to every mark in `first..=last`.
+/// A base snapshot and the unbroken log after it, which lead to every barrier in `first..=last`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
     pub(super) first: u64,
@@ -52,21 +52,21 @@ pub(super) struct Span {
     pub(super) since: u64,
 }
 
-/// A base and the unbroken log after it, from which some chapters can be made again.
+/// A base snapshot and the unbroken log after it, from which some chapters can be made again.
 pub(crate) struct ChapterRoute {
-    /// It has no real mark, and its segments may end before the chapters do.
+    /// Its barrier is a placeholder, and its segments may end before the chapters do.
     pub(crate) route: GroupRoute,
     /// The numbers of the chapters for which there is no better route.
     pub(crate) chapters: Range<u64>,
 }
 
-/// A view of one group, which reads each state at most once.
+/// A view of one group, which reads each stored snapshot at most once.
 pub(crate) struct GroupObjects<'a> {
     store: &'a Store,
     lost: &'a BTreeSet<String>,
     group: u64,
     states: Option<Vec<StateName>>,
-    /// For each state that was read, its cluster or the reason why it is no base.
+    /// For each stored snapshot that was read, its cluster or the reason why it is no base.
     checked: BTreeMap<StateName, Result<u64, ObjectError>>,
     /// The names of the blocks that the store has, once they were listed.
     blocks: BTreeSet<String>,
@@ -94,13 +94,13 @@ impl<'a> GroupObjects<'a> {
         }
     }
 
-    /// Returns the defects of the states and of the log that were passed over.
+    /// Returns the defects of the stored snapshots and of the log that were passed over.
     pub(super) fn passed_over(&self) -> impl Iterator<Item = &ObjectError> {
         let states = self.checked.values().filter_map(|one| one.as_ref().err());
         states.chain(&self.bypassed)
     }
 
-    /// Returns the route from the newest whole base for `time` to this mark.
+    /// Returns the route from the newest whole base for `time` to this barrier.
     pub(super) async fn route(
         &mut self,
         cluster: u64,
@@ -119,7 +119,7 @@ impl<'a> GroupObjects<'a> {
         }
     }
 
-    /// Returns the newest whole base for `time` and this mark, and the defect of a newer state.
+    /// Returns the newest whole base for `time` and this barrier, and the defect of a newer stored snapshot.
     async fn base(
         &mut self,
         cluster: u64,
@@ -204,7 +204,7 @@ impl<'a> GroupObjects<'a> {
         }
     }
 
-    /// Returns whether a route to this mark lacks an object. Missing keys do not count.
+    /// Returns whether a route to this barrier lacks an object. Missing keys do not count.
     pub(crate) async fn is_broken(
         &mut self,
         cluster: u64,
@@ -285,7 +285,7 @@ impl<'a> GroupObjects<'a> {
         }))
     }
 
-    /// Returns the names of the states, oldest first.
+    /// Returns the names of the stored snapshots, oldest first.
     pub(crate) async fn states(&mut self) -> Result<Vec<StateName>, ObjectError> {
         if self.states.is_none() {
             self.states = Some(state::list(self.store, self.group).await?);
@@ -293,7 +293,7 @@ impl<'a> GroupObjects<'a> {
         Ok(self.states.clone().unwrap_or_default())
     }
 
-    /// Returns whether a state can be read and the store has all its blocks.
+    /// Returns whether a stored snapshot can be read and the store has all its blocks.
     pub(crate) async fn is_whole(&mut self, state: StateName) -> Result<bool, ObjectError> {
         if !self.checked.contains_key(&state) {
             match self.check(state).await {
@@ -304,7 +304,7 @@ impl<'a> GroupObjects<'a> {
         Ok(self.checked[&state].is_ok())
     }
 
-    /// Returns the reason why a state is no base for this cluster, if there is one.
+    /// Returns the reason why a stored snapshot is no base for this cluster, if there is one.
     async fn defect_of(
         &mut self,
         state: StateName,
@@ -321,7 +321,7 @@ impl<'a> GroupObjects<'a> {
         })
     }
 
-    /// Checks that the store has all blocks of a state, and returns the state's cluster.
+    /// Checks that the store has all blocks of a stored snapshot, and returns the stored snapshot's cluster.
     async fn check(&mut self, state: StateName) -> Result<u64, ObjectError> {
         if self.lost.contains(&state.object()) {
             return Err(ObjectError::unreadable(&state.object()));
@@ -434,7 +434,7 @@ impl<'a> GroupObjects<'a> {
         Ok(lines.iter().map(|line| line.segment).collect())
     }
 
-    /// Returns the lines that overlap `indexes` in the newest manifest whose edits are all there.
+    /// Returns the segments that overlap `indexes` in the newest manifest whose edits are all there.
     pub(crate) async fn lines(
         &mut self,
         indexes: RangeInclusive<u64>,

@@ -1,4 +1,4 @@
-//! Finds out whether a route to the newest time ends earlier than the backup once did.
+//! Detects that the newest restore points are lost, so that a restore to the newest time would end too early.
 
 use std::collections::BTreeSet;
 
@@ -13,12 +13,12 @@ use crate::error::ObjectError;
 use crate::moment::Mark;
 use crate::runner::{InOrder, Store};
 
-/// The time after a moment within which a mark may still be waiting for the next one. That is twice
-/// the time between the moments of an idle cluster.
+/// The time after a restore point within which a barrier may still be waiting for the next one.
+/// That is twice the time between the restore points of an idle cluster.
 const PENDING_NS: u64 = 120_000_000_000;
 
 impl Route {
-    /// Fails if the store listed a later moment than this route's, which was asked for the newest.
+    /// Fails if the store listed a later restore point than this route's, which was requested for the newest time.
     ///
     /// # Errors
     /// The error has both times.
@@ -33,7 +33,7 @@ impl Route {
         }
     }
 
-    /// Fails like [`Self::check_listed`], and also if the log shows that later moments are missing.
+    /// Fails like [`Self::check_listed`], and also if the log shows that later restore points are missing.
     ///
     /// # Errors
     /// Also fails if the store fails.
@@ -51,7 +51,7 @@ impl Route {
         let Some(marked) = marked else {
             return Ok(());
         };
-        // A cluster that has just started again may have stored the moment in the meantime.
+        // A cluster that has just started again may have stored the restore point in the meantime.
         match newest_moment(store, u64::MAX).await? > Some(self.time) {
             true => Ok(()),
             false => Err(RouteError::MomentsMissing {
@@ -62,7 +62,7 @@ impl Route {
     }
 }
 
-/// Returns the time of a mark in a group's last segment that is long after the moment at `time`.
+/// Returns the time of a barrier in a group's last segment that is long after the restore point at `time`.
 async fn overdue_mark(
     store: &Store,
     group: u64,
@@ -91,7 +91,7 @@ async fn overdue_mark(
     Ok(times.filter(|time| *time > due).max())
 }
 
-/// Returns the leader's time in the head of an entry, if that entry is a mark.
+/// Returns the leader's time in the head of an entry, if that entry is a barrier.
 pub(crate) fn time_of_mark(head: &[u8]) -> Option<u64> {
     let head = EntryHead::parse(head).ok()?;
     (head.kind() == EntryKind::Command && head.operation == MARK_MOMENT).then(|| head.time.get())

@@ -1,9 +1,9 @@
-//! Finds the periods that can be restored, without reading all moments.
+//! Finds the periods that can be restored, without reading all restore points.
 //!
-//! The marks of a group do not decrease from one moment to the next. So if two moments have their
-//! marks in the same spans, all moments between them have too, and bisection finds the changes.
-//! Two makers that overlap can break this order for some seconds, and a period that ends within
-//! them may be wrong by as much. A route never relies on the order.
+//! The barriers of a group do not decrease from one restore point to the next. So if two restore
+//! points have their barriers in the same spans, all restore points between them have too, and
+//! bisection finds the changes. Two makers that overlap can break this order for some seconds, and
+//! a period that ends within them may be wrong by as much. A route never relies on the order.
 
 use super::group::Span;
 use super::restore_points::{newest_moment, oldest_moment};
@@ -17,22 +17,23 @@ use crate::runner::InOrder;
 pub struct Period {
     /// The oldest time.
     pub first: u64,
-    /// The newest time, which is that of a moment.
+    /// The newest time, which is that of a restore point.
     pub last: u64,
 }
 
-/// A moment, and the position of its marks.
+/// A restore point, and the position of its barriers.
 #[derive(Clone)]
 struct Probe {
     time: u64,
-    /// For each group, the number of spans that begin at or before the mark, and the time of the
-    /// base if the last of them holds the mark. It is `None` if the moment cannot be decrypted.
+    /// For each group, the number of spans that begin at or before the barrier, and the time of the base
+    /// if the last of them holds the barrier. It is `None` if the restore point cannot be decrypted.
     places: Option<Vec<(usize, Option<u64>)>>,
 }
 
 impl Survey<'_> {
     pub(super) async fn periods(&mut self) -> Result<Vec<Period>, ObjectError> {
-        // The newest moment is read before the spans, so that a running cluster cannot outrun them.
+        // The newest restore point is read before the spans, so that a running cluster cannot make
+        // it newer than they are.
         let (mut spans, mut periods) = (Vec::new(), Vec::<Period>::new());
         let Some(newest) = self.probe(0, u64::MAX, u64::MAX, &mut spans).await? else {
             return Ok(periods);
@@ -70,8 +71,8 @@ impl Survey<'_> {
         Ok(periods)
     }
 
-    /// Returns a moment in `first..=last` that is not lost: the newest up to `middle`, or else the
-    /// oldest after it.
+    /// Returns a restore point in `first..=last` that is not lost: the newest up to `middle`, or
+    /// else the oldest after it.
     async fn probe(
         &mut self,
         first: u64,

@@ -1,11 +1,11 @@
-//! Finds moments by their time, with a few listings however many there are.
+//! Finds restore points by their time, with a few listings however many there are.
 
 use crate::error::ObjectError;
 use crate::name::{self, MOMENTS};
 use crate::runner::Store;
 
-/// Returns the times of the newest moments at or before a time, newest first, and whether older
-/// ones may follow.
+/// Returns the times of the newest restore points at or before a time, newest first, and whether
+/// older ones may follow.
 pub(crate) async fn page(store: &Store, newest: u64) -> Result<(Vec<u64>, bool), ObjectError> {
     let after = newest.checked_add(1).map_or_else(String::new, name::moment);
     page_after(store, after).await
@@ -23,8 +23,8 @@ async fn page_after(store: &Store, mut after: String) -> Result<(Vec<u64>, bool)
     }
 }
 
-/// Returns the time of the newest moment at or before a time. It takes one listing, which is
-/// short for the time `u64::MAX`, and does not check that the moment can be restored.
+/// Returns the time of the newest restore point at or before a time. It takes one listing, which is
+/// short for the time `u64::MAX`, and does not check that the restore point can be restored.
 ///
 /// # Errors
 /// Fails if the store fails.
@@ -37,13 +37,13 @@ pub async fn newest_moment(store: &Store, at_or_before: u64) -> Result<Option<u6
     Ok(times.first().copied())
 }
 
-/// Returns the time of the oldest moment at or after a time. Listings only run backwards in time,
-/// so it bisects.
+/// Returns the time of the oldest restore point at or after a time. Listings only run backwards in
+/// time, so it bisects.
 ///
 /// # Errors
 /// Fails if the store fails.
 pub async fn oldest_moment(store: &Store, at_or_after: u64) -> Result<Option<u64>, ObjectError> {
-    // No moment is in `at_or_after..low`, and `found` is the oldest that was seen from `low` on.
+    // No restore point is in `at_or_after..low`, and `found` is the oldest that was seen from `low` on.
     let (mut low, mut found, mut probe) = (at_or_after, None, u64::MAX);
     loop {
         let (times, has_more) = page(store, probe).await?;

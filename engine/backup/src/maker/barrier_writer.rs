@@ -1,9 +1,9 @@
-//! Marks the groups each period, and turns the marks into drafts of moments.
+//! Writes barriers to the groups each period, and turns the barriers into drafts of restore points.
 //!
-//! A draft's time T is the earliest time among its new marks, so those groups have nothing up to T
-//! after their marks. Every other group keeps its old mark, but only if a read *after* all new marks
-//! shows that it has no change up to T since then. Otherwise it is marked too, and the rest are read
-//! again. The cause of any entry in the draft was applied before that entry, so it is found.
+//! A draft's time T is the earliest time among its new barriers, so those groups have nothing up to T after
+//! their barriers. Every other group keeps its old barrier, but only if a read *after* all new barriers shows
+//! that it has no change up to T since then. Otherwise it gets a new barrier too, and the rest are read again.
+//! The cause of any entry in the draft was applied before that entry, so it is found.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -23,23 +23,23 @@ use crate::moment::{Mark, Moment, StoredMoment};
 use crate::mutants::{Mutant, is_planted};
 use crate::runner::InOrder;
 
-/// The number of groups that are asked concurrently.
+/// The number of groups to which requests are sent concurrently.
 const AT_ONCE: usize = 256;
 /// The time after which a request to a group is given up.
 const PATIENCE_NS: u64 = 10 * SECOND;
-/// The time between two moments of an idle cluster.
+/// The time between two restore points of an idle cluster.
 const IDLE_NS: u64 = 60 * SECOND;
-/// The time after which a snapshot that has not arrived is asked for again.
+/// The time after which a snapshot that has not arrived is requested again.
 const SNAPSHOT_PATIENCE_NS: u64 = 600 * SECOND;
-/// The time between two checks of whether somebody asks for a moment.
+/// The time between two checks of whether another node requests a restore point.
 const LISTEN_NS: u64 = SECOND / 4;
 /// The number of drafts that may wait for the store.
 const DRAFTS_MAX: usize = 8;
 
-/// The marker's knowledge of one group.
+/// The barrier writer's knowledge of one group.
 #[derive(Clone, Copy, Default)]
 struct Group {
-    /// The group's newest mark that the marker knows. Its index is 0 if there is none.
+    /// The group's newest barrier that the barrier writer knows. Its index is 0 if there is none.
     mark: Mark,
     tag: u64,
     /// The group's answer to the last read.
@@ -49,9 +49,9 @@ struct Group {
 }
 
 impl Group {
-    /// Returns whether the mark may lack a change that began at or before `time`. That is also so if
-    /// it is not the group's newest mark: the group may have another history by now, and a leader
-    /// that has lost the mark would not upload its log.
+    /// Returns whether the barrier may lack a change that began at or before `time`. That is also
+    /// so if it is not the group's newest barrier: the group may have another timeline by now, and
+    /// a leader that has lost the barrier would not upload its log.
     fn has_changed_by(&self, time: u64) -> bool {
         let (mark, marks) = (self.mark, self.marks);
         let is_newest = marks.marked_at == mark.index
@@ -66,11 +66,11 @@ pub(super) struct Marker<'a> {
     shared: &'a Shared<'a>,
     port: Groups,
     groups: Vec<Group>,
-    /// The time of the last draft, or of the store's newest moment.
+    /// The time of the last draft, or of the store's newest restore point.
     last_time: u64,
     /// The monotonic time of the last draft.
     drafted_at: u64,
-    /// The time of the first draft that has every change up to the current marks.
+    /// The time of the first draft that has every change up to the current barriers.
     whole_from: Option<u64>,
     pace: Pace,
 }
@@ -88,7 +88,7 @@ impl<'a> Marker<'a> {
         }
     }
 
-    /// Adopts the store's newest moment, so that idle groups which confirm its marks need no new ones.
+    /// Adopts the store's newest restore point, so that idle groups which confirm its barriers need no new ones.
     pub(super) fn continue_from(&mut self, time: u64, moment: Option<&StoredMoment>) {
         self.last_time = time;
         let marks = moment.into_iter().flat_map(StoredMoment::marks);
@@ -110,7 +110,7 @@ impl<'a> Marker<'a> {
         }
     }
 
-    /// Returns when somebody asks for a moment, as a node does that is stopping.
+    /// Returns when another node requests a restore point, which it does when it stops.
     async fn listen(&self) {
         loop {
             self.shared.store.pause(LISTEN_NS).await;
@@ -121,7 +121,7 @@ impl<'a> Marker<'a> {
         }
     }
 
-    /// Returns whether group 0 has a later mark than this maker's.
+    /// Returns whether group 0 has a later barrier than this maker's.
     fn is_request(&self, marks: Marks) -> bool {
         marks.marked_at.get() > self.groups[0].mark.index
     }
@@ -129,8 +129,8 @@ impl<'a> Marker<'a> {
     async fn round(&mut self, began: u64) -> Result<(), Obstacle> {
         self.read_all().await?;
         if self.is_request(self.groups[0].marks) {
-            // A draft's time is that of its earliest new mark. These marks come before it, so that
-            // the moment has all that they have.
+            // A draft's time is that of its earliest new barrier. These barriers come before it, so
+            // that the restore point has all that they have.
             let due = (0..self.groups.len()).filter(|group| self.needs_mark(*group));
             self.mark(&Vec::from_iter(due)).await?;
             self.read_all().await?;
@@ -140,7 +140,8 @@ impl<'a> Marker<'a> {
         self.mark_and_draft(began).await
     }
 
-    /// Returns whether the changes are too few to be marked already. If not, the marks are paid for.
+    /// Returns whether there are too few changes to write barriers yet. Otherwise it spends a token
+    /// of the rate limit.
     fn must_wait(&mut self, now: u64) -> bool {
         let summaries = self.shared.summaries.iter().filter_map(Cell::get);
         let bytes = summaries.map(|summary| summary.added_bytes).sum();
@@ -152,7 +153,7 @@ impl<'a> Marker<'a> {
             && !self.pace.spend()
     }
 
-    /// Marks the groups that need it according to the last read, and drafts a moment.
+    /// Writes a barrier to each group that needs one according to the last read, and drafts a restore point.
     async fn mark_and_draft(&mut self, began: u64) -> Result<(), Obstacle> {
         let (mut due, mut unmarked): (Vec<_>, Vec<_>) =
             (0..self.groups.len()).partition(|group| self.needs_mark(*group));
@@ -200,7 +201,7 @@ impl<'a> Marker<'a> {
         let now = self.shared.store.now();
         let marks = Vec::from_iter(self.groups.iter().map(|group| group.mark));
         // The changes of a group whose time is ahead are after the draft's time, although they are
-        // before its mark.
+        // before its barrier.
         let ahead = marks
             .iter()
             .map(|mark| mark.time.saturating_sub(time))
@@ -218,15 +219,16 @@ impl<'a> Marker<'a> {
             complete_at: i128::from(began).min(i128::from(now) - i128::from(ahead)),
             marked_at: now,
         };
-        // The oldest drafts stay, so that a slow store completes one. A later moment can restore
-        // the times of those that are dropped.
+        // The oldest drafts stay, so that a slow store completes one. A later restore point can
+        // restore the times of those that are dropped.
         let mut drafts = self.shared.drafts.borrow_mut();
         drafts.truncate(DRAFTS_MAX - 1);
         drafts.push_back(Rc::new(draft));
     }
 
     fn needs_mark(&self, group: usize) -> bool {
-        // A state is a base only for marks at or after it, and retention will remove older states.
+        // A stored snapshot is a base snapshot only for barriers at or after it, and retention will
+        // remove older stored snapshots.
         let state = self.shared.summaries[group]
             .get()
             .and_then(|summary| summary.newest);
@@ -269,7 +271,7 @@ impl<'a> Marker<'a> {
         Ok(())
     }
 
-    /// Marks these groups. Returns the earliest time among the marks, and its group.
+    /// Writes a barrier to each of these groups. Returns the earliest time among the barriers, and its group.
     async fn mark(&mut self, groups: &[usize]) -> Result<(u64, usize), Obstacle> {
         self.whole_from.take_if(|_| !groups.is_empty());
         let tag = (self.shared.store.wall() | 1) << 1;

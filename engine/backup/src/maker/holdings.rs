@@ -1,8 +1,8 @@
-//! The maker's knowledge of the states and the log that the store has of one group.
+//! The maker's knowledge of the stored snapshots and the log that the store has of one group.
 //!
-//! It comes from the store itself and not from receipts. A *survey* lists the states and reads the
-//! manifest from the base on. Between surveys only new edits are read, and only while a mark is
-//! awaited, so an idle group costs no requests.
+//! It comes from the store itself and not from receipts. A *survey* lists the stored snapshots and
+//! reads the manifest from the base on. Between surveys only new edits are read, and only while a
+//! barrier is awaited, so an idle group costs no requests.
 
 use std::ops::RangeInclusive;
 
@@ -18,19 +18,19 @@ use crate::tail::entry_near_end;
 
 /// The time between two surveys, which notice what retention or an accident has removed.
 const SURVEY_EVERY_NS: u64 = 600 * SECOND;
-/// The time between two listings while a state is awaited.
+/// The time between two listings while a stored snapshot is awaited.
 const LIST_EVERY_NS: u64 = SECOND;
-/// The stored bytes of log after which a new state is due, unless the last snapshot was larger.
-/// They hold some ten million transfers.
+/// The stored bytes of log after which a new stored snapshot is due, unless the last snapshot was
+/// larger. They hold some ten million transfers.
 const LOG_BYTES_MAX: u64 = 128 << 20;
 
-/// The facts by which the marker decides whether a group needs a snapshot.
+/// The facts by which the barrier writer decides whether a group needs a snapshot.
 #[derive(Clone, Copy)]
 pub(super) struct Summary {
     pub(super) newest: Option<StateName>,
-    /// The highest index of a state that was ever listed.
+    /// The highest index of a stored snapshot that was ever listed.
     pub(super) highest_seen: u64,
-    /// True if the end of the stored log cannot be replayed from any state.
+    /// True if the end of the stored log cannot be replayed from any stored snapshot.
     pub(super) lacks_base: bool,
     pub(super) is_far_behind: bool,
     /// The bytes of log that were stored while the maker watched.
@@ -39,10 +39,10 @@ pub(super) struct Summary {
 
 pub(super) struct Holdings {
     manifest: Manifest,
-    /// The usable states, oldest first.
+    /// The usable stored snapshots, oldest first.
     states: Vec<StateName>,
     highest_seen: u64,
-    /// The bytes of the newest state's snapshot, and of the log since.
+    /// The bytes of the newest snapshot file, and of the log since.
     snapshot_bytes: u64,
     log_bytes: u64,
     added_bytes: u64,
@@ -50,7 +50,7 @@ pub(super) struct Holdings {
     log: Option<RangeInclusive<u64>>,
     listed_at: u64,
     surveyed_at: Option<u64>,
-    /// The index and the tag of the last mark that was recognized in the stored log.
+    /// The index and the tag of the last barrier that was recognized in the stored log.
     recognized: (u64, u64),
 }
 
@@ -85,20 +85,20 @@ impl Holdings {
         self.survey_again();
     }
 
-    /// Returns the highest index that the store has, in the log or in a state.
+    /// Returns the highest index that the store has, in the log or in a stored snapshot.
     pub(super) fn end(&self) -> u64 {
         let of_state = self.states.last().map_or(0, |state| state.index);
         of_state.max(self.log.as_ref().map_or(0, |log| *log.end()))
     }
 
-    /// Returns the index of the newest base for a mark and a time, which is 0 for the empty ledger.
+    /// Returns the index of the newest base snapshot for a barrier and a time, which is 0 for the empty ledger.
     fn base(&self, mark: Mark, time: u64) -> u64 {
         let mut states = self.states.iter();
         let base = states.rfind(|state| state.index <= mark.index && state.time <= time);
         base.map_or(0, |state| state.index)
     }
 
-    /// Returns whether the store has a base, and the log from there to the mark.
+    /// Returns whether the store has a base snapshot, and the log from there to the barrier.
     pub(super) fn restores(&self, mark: Mark, time: u64) -> bool {
         let base = self.base(mark, time);
         let has = |index| self.log.as_ref().is_some_and(|log| log.contains(&index));
@@ -120,8 +120,8 @@ impl Holdings {
         }
     }
 
-    /// Reads from the store what may have changed, given the newest mark with its draft's time, and
-    /// the index of the newest request for a snapshot.
+    /// Reads from the store what may have changed, given the newest barrier with its draft's time,
+    /// and the index of the newest request for a snapshot.
     pub(super) async fn update(
         &mut self,
         store: &Store,
@@ -162,7 +162,7 @@ impl Holdings {
         Ok(())
     }
 
-    /// Lists the states, and reads the newest if it is new. A damaged one is left out.
+    /// Lists the stored snapshots, and reads the newest if it is new. A damaged one is left out.
     async fn list_states(&mut self, store: &Store) -> Result<(), ObjectError> {
         let mut states = state::list(store, self.manifest.group).await?;
         let highest = states.last().map_or(0, |state| state.index);
@@ -178,7 +178,7 @@ impl Holdings {
             }
         }
         if states.last() < self.states.last() {
-            // The log may have vanished together with the state.
+            // The log may have vanished together with the stored snapshot.
             self.distrust();
         }
         self.highest_seen = self.highest_seen.max(highest);
@@ -186,15 +186,15 @@ impl Holdings {
         Ok(())
     }
 
-    /// Returns whether the stored entry at this index is the mark with this tag. A manifest shows
-    /// only that the store has some entry there, which may be that of another history.
+    /// Returns whether the stored entry at this index is the barrier with this tag. A manifest
+    /// shows only that the store has some entry there, which may be that of another timeline.
     pub(super) async fn recognizes(
         &mut self,
         store: &Store,
         index: u64,
         tag: u64,
     ) -> Result<bool, ObjectError> {
-        // A mark without a tag is from a stored moment, whose maker has recognized it.
+        // A barrier without a tag is from a stored restore point, whose maker has recognized it.
         if tag == 0 || self.recognized == (index, tag) {
             return Ok(true);
         }

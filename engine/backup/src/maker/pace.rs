@@ -1,12 +1,12 @@
-//! The pace of moments under a light load, whose cost is that of the requests and not of the bytes.
+//! Limits the rate of restore points under a light load, where requests cost more than stored bytes.
 //!
-//! It is a token bucket. A moment costs one token. Time earns one in each long period, and a log
-//! that grows fast enough earns more. A few tokens are reserved for a load that has paused, so
+//! It is a token bucket. A restore point costs one token. Time earns one in each long period, and a
+//! log that grows fast enough earns more. A few tokens are reserved for a load that has paused, so
 //! that a single transfer need not wait for the long period.
 
 /// The number of tokens that can be saved.
 const TOKENS_MAX: u64 = 8;
-/// The number of tokens that a load which goes on must leave.
+/// The number of tokens that a continuous load must leave in the bucket.
 const RESERVED: u64 = 4;
 /// The bytes of stored log that earn a token. They hold one or two thousand transfers.
 const TOKEN_BYTES: u64 = 32 << 10;
@@ -15,9 +15,9 @@ pub(super) struct Pace {
     /// The long period in nanoseconds, which is also the worth of a token.
     period: u64,
     credit: u64,
-    /// The monotonic time of the last marks.
+    /// The monotonic time of the last barriers.
     spent_at: u64,
-    /// The monotonic time, the stored bytes and the sum of the changes' indexes at the last look.
+    /// The monotonic time, the stored bytes and the sum of the changes' indexes at the last update.
     seen: (u64, u64, u64),
     has_paused: bool,
 }
@@ -42,7 +42,7 @@ impl Pace {
         self.has_paused = changes == seen.2;
     }
 
-    /// Returns whether the groups may be marked at the time of the last look, and pays if so.
+    /// Returns whether barriers may be written at the time of the last update, and spends a token if so.
     pub(super) fn spend(&mut self) -> bool {
         let (now, tokens) = (self.seen.0, if self.has_paused { 1 } else { 1 + RESERVED });
         let is_due =

@@ -1,4 +1,4 @@
-//! Stores a draft as a moment, once the store has every group's part of it.
+//! Stores a draft as a restore point, once the store has every group's part of it.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -20,23 +20,23 @@ use crate::retention::LeapWatch;
 
 /// The number of groups that are looked at concurrently.
 const AT_ONCE: usize = 64;
-/// The shortest pause between two looks at the store.
+/// The shortest pause between two polls of the store.
 const PAUSE_NS_MIN: u64 = SECOND / 20;
-/// The longest pause before the first look at the store.
+/// The longest pause before the first poll of the store.
 const USUAL_NS_MAX: u64 = SECOND / 2;
 
 pub(super) async fn run(shared: &Shared<'_>, mut leaps: LeapWatch) -> Infallible {
     let store = &shared.store;
     let mut groups = Vec::from_iter((0..shared.settings.groups).map(Holdings::new));
-    // The time that the leaders took for their last uploads, before which a look would be in vain.
+    // The time that the leaders took for their last uploads, before which a poll would find nothing.
     let mut usual = 0;
-    // True from the time when the newest moment has vanished until there is another.
+    // True from the time when the newest restore point has vanished until there is another.
     let mut has_gone_back = false;
     loop {
         until(|| (!shared.drafts.borrow().is_empty()).then_some(())).await;
         let since = store.now();
-        // Without this, an emptied store would pass for a backup until the next survey. The leaders
-        // are still uploading, so the request delays no moment.
+        // Without this, an emptied store would count as a backup until the next survey. The leaders
+        // are still uploading, so the request delays no restore point.
         if let Some(time) = shared.published.get()
             && let Err(StoreError::NotFound) = (store.perform(Task::Head {
                 name: name::moment(time),
@@ -48,7 +48,7 @@ pub(super) async fn run(shared: &Shared<'_>, mut leaps: LeapWatch) -> Infallible
             groups.iter_mut().for_each(Holdings::distrust);
         }
         loop {
-            // The leaders need some time for their uploads. A store that is down is asked less and
+            // The leaders need some time for their uploads. A store that is down is polled less and
             // less often.
             let waited = store.now() - since;
             let pause = (waited / 8).max(u64::saturating_sub(usual, waited));
@@ -66,7 +66,7 @@ pub(super) async fn run(shared: &Shared<'_>, mut leaps: LeapWatch) -> Infallible
             });
             shared.report(|report| report.of_store = obstacle);
             if is_over {
-                // The estimate shrinks for as long as the first look succeeds.
+                // The estimate shrinks for as long as the first poll succeeds.
                 usual = (looked_after - looked_after / 8).min(USUAL_NS_MAX);
                 break;
             }
@@ -74,7 +74,7 @@ pub(super) async fn run(shared: &Shared<'_>, mut leaps: LeapWatch) -> Infallible
     }
 }
 
-/// Looks at the store, and ends the newest draft that the stored logs reach, with all before it.
+/// Polls the store, and publishes the newest draft that the stored logs reach. Older drafts are dropped.
 async fn publish(
     shared: &Shared<'_>,
     groups: &mut [Holdings],
@@ -129,7 +129,7 @@ async fn publish(
     Ok(())
 }
 
-/// Returns a group whose stored log has another entry in the place of this draft's mark.
+/// Returns a group whose stored log has another entry at the index of this draft's barrier.
 async fn foreign_group(
     shared: &Shared<'_>,
     groups: &mut [Holdings],
@@ -140,7 +140,7 @@ async fn foreign_group(
     run_all(all.map(|(nth, group)| async move {
         let (index, tag) = (draft.moment.marks[nth].index, draft.tags[nth]);
         let is_own = group.recognizes(&shared.store, index, tag).await;
-        // An idle group would otherwise keep the mark that cannot be read.
+        // An idle group would otherwise keep the barrier that cannot be read.
         if is_own.as_ref().is_err_and(ObjectError::is_loss) {
             shared.are_broken[nth].set(true);
         }
@@ -153,8 +153,8 @@ async fn foreign_group(
     Ok(foreign.get())
 }
 
-/// Updates the knowledge of those groups whose marks in this draft were not stored yet, and of a few
-/// that have not been surveyed for long.
+/// Updates the knowledge of those groups whose barriers in this draft were not stored yet, and of a
+/// few that have not been surveyed for long.
 async fn look(
     shared: &Shared<'_>,
     groups: &mut [Holdings],

@@ -1,8 +1,8 @@
-//! The state of the moment maker, as monitoring shows it.
+//! The status of the restore point maker, as monitoring shows it.
 
 use crate::error::ObjectError;
 
-/// The reason why the next moment is not in the store yet.
+/// The reason why the next restore point is not in the store yet.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Obstacle {
@@ -18,10 +18,10 @@ pub enum Obstacle {
     /// The store lacks the end of a group's log.
     #[error("the leader of group {0} has not stored its newest entries")]
     Log(u64),
-    /// The store lacks a state from which a group's log could be replayed.
+    /// The store lacks a stored snapshot from which a group's log could be replayed.
     #[error("the leader of group {0} has not stored a snapshot yet")]
     State(u64),
-    /// A group's time is not after that of the last moment.
+    /// A group's time is not after that of the last restore point.
     #[error("the time of group {0} is behind that of the last moment")]
     Time(u64),
 }
@@ -32,14 +32,14 @@ impl From<ObjectError> for Obstacle {
     }
 }
 
-/// The state of the moment maker.
+/// The status of the restore point maker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// The time of the newest moment in nanoseconds since the Unix epoch, if one is known.
+    /// The time of the newest restore point in nanoseconds since the Unix epoch, if one is known.
     pub newest: Option<u64>,
-    /// The error of the last removal of old moments, if it failed.
+    /// The error of the last removal of old restore points, if it failed.
     pub thinning_error: Option<ObjectError>,
-    /// The monotonic time before which the newest moment has every change.
+    /// The monotonic time before which the newest restore point has every change.
     pub(super) complete_at: Option<i128>,
     is_inherited: bool,
     pub(super) of_marks: Option<Obstacle>,
@@ -48,7 +48,7 @@ pub struct Report {
 
 impl Report {
     /// Returns the nanoseconds of changes that a restore could lose at the monotonic time `now`, or
-    /// `None` if no moment is known. It stays small while the newest moment has everything.
+    /// `None` if no restore point is known. It stays small while the newest restore point has everything.
     #[must_use]
     pub fn age(&self, now: u64) -> Option<u64> {
         Some(u64::try_from(i128::from(now) - self.complete_at?).unwrap_or(0))
@@ -60,8 +60,8 @@ impl Report {
         self.of_marks.as_ref().or(self.of_store.as_ref())
     }
 
-    /// Returns true if the age is that of a moment which the maker found at its start. That moment
-    /// may be of another history, so it must not lower an age that is known already.
+    /// Returns true if the age is that of a restore point which the maker found at its start. That
+    /// restore point may be of another timeline, so it must not lower an age that is known already.
     #[must_use]
     pub const fn is_inherited(&self) -> bool {
         self.is_inherited

@@ -1,8 +1,8 @@
 //! Makes sure that a replayed state has its whole old history, on the disk or in the store.
 //!
-//! A chapter that the store has lost is made again from the log, and a volume's files from the
-//! chapters. If the keeper cannot use the store's files and names none, they belong to another
-//! history. The replay then does without the store's volumes, and after that without its chapters.
+//! A chapter that the store has lost is made again from the log, and a volume's files from the chapters. If volume
+//! maintenance makes no progress and reports no particular file as lost, the store's files are intact but belong to
+//! another timeline. The replay then does without the store's volumes, and after that without its chapters.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -92,7 +92,7 @@ impl<M: Machine> Replay<M> {
                     return Err(ReplayError::OldHistory { group, file: 0 });
                 }
             };
-            // A new keeper has no pause to wait out, and no memory of the files that were wrong.
+            // Reloading restarts volume maintenance, which ends its backoff and makes it forget the wrong files.
             self.reload(files, machine).await?;
             self.load_saved(files, machine)?;
             self.rebuild(files, machine, wanted).await?;
@@ -176,7 +176,9 @@ impl<M: Machine> Replay<M> {
 }
 
 impl Files<'_> {
-    /// Notes that a chapter is lost for good. Fails unless that may be accepted.
+    /// Records a chapter that neither the store nor a replay of its log can provide, extending the
+    /// last finding if that ends just before it. Fails with `ChapterLost` unless the caller accepts
+    /// losses and the old history stays in the store.
     fn give_up(&mut self, group: u64, number: u64, cause: ObjectError) -> Result<(), ReplayError> {
         match self.findings.last_mut() {
             _ if !self.accepts_loss || self.copies_old_history => {

@@ -40,9 +40,9 @@ pub struct Files<'a> {
 pub enum Finding {
     /// This object is unusable, and its content was made again.
     PassedOver(ObjectError),
-    /// Neither the store nor its log has these chapters, and the replay was told to accept that.
+    /// Neither the store nor its log has these chapters, and the replay is configured to accept that.
     Lost {
-        /// The group whose history is incomplete.
+        /// The group whose old history is incomplete.
         group: u64,
         /// The numbers of the chapters.
         chapters: Range<u64>,
@@ -204,7 +204,7 @@ impl<'a> Files<'a> {
         let written = self.write(name, next).await;
         machine.abandon_snapshot();
         if self.archive.has_lost() {
-            // The state may rest on zeros that were read in place of a chapter's page.
+            // A failed read of a mapped chapter yields zeros, so the state may be wrong.
             return Err(ArchiveError::Missing);
         }
         Ok(written?.1)
@@ -258,7 +258,7 @@ impl Writer<'_, '_> {
         }
     }
 
-    /// Lets the archive work for a moment, and returns the file if it is finished then.
+    /// Lets the archive work briefly, and returns the file if it is finished then.
     async fn wait(&mut self) -> Result<Option<Contents>, ArchiveError> {
         let (store, mut completions) = (self.files.store, Vec::new());
         store.pause(POLL_NS).await;

@@ -1,4 +1,4 @@
-//! Loads the state from which a replay continues: a base from the store, or a local checkpoint.
+//! Loads the state from which a replay continues: a base snapshot from the store, or a local checkpoint.
 
 use raft::ids::{EntryId, Index, NodeId};
 use raft::membership::Membership;
@@ -42,13 +42,13 @@ pub(super) const fn applied_in(manifest: &Manifest) -> u64 {
     manifest.last.index.0.saturating_sub(FIRST_NUMBER)
 }
 
-/// Returns the size of a state's files.
+/// Returns the size of a stored snapshot's files.
 pub(super) async fn bytes(store: &Store, name: StateName) -> Result<u64, ObjectError> {
     let state = StoredState::get(store, name).await?;
     Ok(files_of(state.archive()).map(|file| id(file).length).sum())
 }
 
-/// Returns the files of a state in the order of [`Manifest::files`].
+/// Returns the files of a stored snapshot in the order of [`Manifest::files`].
 fn files_of(state: &ArchivedState) -> impl Iterator<Item = &ArchivedFile> {
     state.chapters.iter().chain([&state.snapshot])
 }
@@ -61,7 +61,7 @@ fn id(file: &ArchivedFile) -> FileId {
 }
 
 impl<M: Machine> Replay<M> {
-    /// Replaces the state by a base from the store, or by the empty state.
+    /// Replaces the state by a base snapshot from the store, or by the empty state.
     pub(super) async fn load_base(
         &mut self,
         files: &mut Files<'_>,
@@ -87,7 +87,7 @@ impl<M: Machine> Replay<M> {
         let fetched = fetch(files, state, &manifest, &old.chapters).await?;
         *self = Self::resume(manifest, self.groups, name.time);
         match self.load_saved(files, machine) {
-            // The file has the bytes that the cluster stored, so the state itself is unusable.
+            // The file has the bytes that the cluster stored, so the stored snapshot itself is unusable.
             Err(ReplayError::File(fault)) if fetched.contains(&fault.name) => {
                 Err(ObjectError::damaged(&name.object(), fault).into())
             }
@@ -126,8 +126,8 @@ fn discard(files: &mut Files<'_>, fault: Fault) -> ReplayError {
     }
 }
 
-/// Downloads the files of a state that the archive lacks, and returns their names. `known` lists
-/// chapters that the archive has, which need not be read to find that out.
+/// Downloads the files of a stored snapshot that the archive lacks, and returns their names.
+/// `known` lists chapters that the archive has, which need not be read to find that out.
 async fn fetch(
     files: &mut Files<'_>,
     state: &ArchivedState,

@@ -1,5 +1,5 @@
-//! Carries out the orders of a replayed state machine about its old history, as a shard does. The
-//! backup is its previous store, from which it fetches and verifies what the archive lacks.
+//! Executes a replayed state machine's requests for the files of its old history, as a shard does.
+//! The backup is its previous store, from which it fetches and verifies what the archive lacks.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
@@ -23,14 +23,14 @@ use crate::runner::Procedure;
 /// The bytes that the work of a file produces in one step.
 const STEP_BYTES: usize = 256 << 10;
 
-/// The time that the keeper may spend in its pauses without progress. It begins again after a pause
-/// whenever it finds files of another history.
+/// The time that volume maintenance may spend in its pauses without progress. It begins again after
+/// a pause whenever it finds files of another timeline.
 const IDLE_NS_MAX: u64 = 5_000_000_000;
 
 /// The most that one poll counts towards that time, so that a stopped process does not use it up.
 const IDLE_NS_OF_POLL: u64 = 50_000_000;
 
-/// The files of the store that the keeper is shown.
+/// The store's files that volume maintenance may use.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Trust {
     Everything,
@@ -38,17 +38,17 @@ pub(super) enum Trust {
     Nothing,
 }
 
-/// The reason why the keeper cannot go on.
+/// The reason why volume maintenance cannot go on.
 pub(super) enum Stop {
     /// No source has an intact copy of this file.
     Lost(u64, ObjectError),
-    /// It makes no progress, and names no file.
+    /// It makes no progress, and reports no file as lost.
     Stuck,
 }
 
 type Download = Procedure<'static, Result<Vec<u8>, ObjectError>>;
 
-/// The orders of one state machine that are in progress.
+/// The requests of one state machine that are in progress.
 struct Orders {
     group: u64,
     reader: Option<PartReader>,
@@ -57,12 +57,12 @@ struct Orders {
     downloads: Vec<(u64, u64, Download)>,
     /// The defect of each file that the store could not give.
     defects: BTreeMap<u64, ObjectError>,
-    /// A failure of the store itself, which ends the work as soon as no order is open.
+    /// A failure of the store itself, which ends the work as soon as no request is open.
     failure: Option<ObjectError>,
     /// The reads that the archive has not accepted yet: token, file, offset and length.
     reads: VecDeque<(u64, Name, u64, usize)>,
     writes: Vec<(Name, u64)>,
-    /// The number of orders that have no answer yet.
+    /// The number of requests that have no answer yet.
     open: usize,
 }
 
@@ -81,7 +81,7 @@ impl Orders {
         }
     }
 
-    /// Takes the state machine's new orders.
+    /// Takes the state machine's new requests.
     fn take(&mut self, files: &mut Files<'_>, old: &mut dyn OldHistory) {
         let (mut conditions, mut orders) = (Conditions::default(), Vec::new());
         (conditions.now, conditions.needed_chapter) = (files.store.now(), old.first_chapter());
@@ -129,7 +129,7 @@ impl Orders {
         old.answer(token, answer);
     }
 
-    /// Lets the archive and the store work for a moment, and delivers their answers.
+    /// Lets the archive and the store work briefly, and delivers their answers.
     async fn wait(
         &mut self,
         files: &mut Files<'_>,
@@ -202,8 +202,8 @@ impl Orders {
         Ok(())
     }
 
-    /// Works until `is_done` holds or the keeper cannot go on. No order is open afterwards, unless the
-    /// archive has failed.
+    /// Works until `is_done` holds or volume maintenance cannot go on. No request is open
+    /// afterwards, unless the archive has failed.
     async fn run(
         &mut self,
         files: &mut Files<'_>,
@@ -260,7 +260,7 @@ impl Files<'_> {
         let stop = orders
             .run(self, old, |old| old.report().is_complete)
             .await?;
-        // The keeper asks for volumes that need not exist, so a missing file of one is no news.
+        // Volume maintenance probes for volumes that need not exist, so their missing files are no defects.
         let defects = orders.defects.split_off(&INDEX_FILES).into_values();
         let defects = defects.filter(|defect| !matches!(defect, ObjectError::Missing(_)));
         self.findings.extend(defects.map(Finding::PassedOver));

@@ -1,7 +1,7 @@
-//! Makes a lost chapter again, by replaying the stored log from the newest base before it.
+//! Makes a lost chapter again, by replaying the stored log from the newest base snapshot before it.
 //!
 //! - A chapter depends only on the log, so the result has the bytes of the lost file.
-//! - Only the log from that base to the chapter's last row is needed, and no moment.
+//! - Only the log from that base to the chapter's last row is needed, and no restore point.
 //! - The replay is kept, so that several lost chapters in a row cost one pass over the log.
 
 use std::collections::BTreeSet;
@@ -27,9 +27,9 @@ const CHAPTERS_KEPT: u64 = 256;
 /// The replay that makes the lost chapters of one group from one store.
 pub struct Rebuilder<M> {
     replay: Replay<M>,
-    /// The cluster whose states are bases, or `None` if the caller verifies the chapters anyway.
+    /// The cluster whose stored snapshots may be bases, or `None` if the caller verifies the chapters anyway.
     cluster: Option<u64>,
-    /// The time after which the store's log is not the history of the chapters.
+    /// The time after which the store's log belongs to another timeline than the chapters.
     until: u64,
     has_own_archive: bool,
     route: Option<ChapterRoute>,
@@ -184,7 +184,7 @@ impl<M: Machine> Rebuilder<M> {
 /// Stores a chapter that was made again, unless its volume's head in the store has another one.
 ///
 /// # Errors
-/// Fails with `Damaged` if the chapter belongs to another history, and otherwise if the store fails.
+/// Fails with `Damaged` if the chapter belongs to another timeline, and otherwise if the store fails.
 pub async fn store_chapter(
     store: &Store,
     (group, number): (u64, u64),

@@ -12,7 +12,7 @@ use super::{Files, Machine, Replay, ReplayError};
 use crate::old_history::PartReader;
 use crate::state::BLOCK_BYTES;
 
-/// The number of the file in which a keeper records which volumes exist.
+/// The number of the file in which volume maintenance records which volumes exist.
 const PROGRESS_FILE: u64 = INDEX_FILES;
 
 impl<M: Machine> Replay<M> {
@@ -38,8 +38,8 @@ impl<M: Machine> Replay<M> {
         Ok(())
     }
 
-    /// Makes the next keeper look for the volumes itself, because it would wait for those of a later
-    /// state.
+    /// Makes volume maintenance search for the volumes when it starts again, because it would
+    /// otherwise wait for those of a later state.
     pub(super) fn forget_volumes(&self, files: &mut Files<'_>) {
         let progress = chapter_name(self.group, PROGRESS_FILE);
         files.archive.evict(files.store.now(), progress);

@@ -1,10 +1,10 @@
 //! The ages of the ledger's times, which no wrong clock can raise.
 //!
 //! The ledger's time follows a clock that jumps ahead, and a folder's clock may be that same clock.
-//! But the moment maker also has a monotonic clock. Before it stores a moment that is further ahead
-//! than that clock explains, it stores the difference as a *leap*. An age is measured from the newest
-//! moment, and leaps do not count. A time in which no maker ran is a leap too, because nothing tells
-//! it from a jump.
+//! But the restore point maker also has a monotonic clock. Before it stores a restore point that is
+//! further ahead than that clock explains, it stores the difference as a *leap*. An age is measured
+//! from the newest restore point, and leaps do not count. A time in which no maker ran is a leap
+//! too, because nothing tells it from a jump.
 
 use std::ops::Range;
 
@@ -19,10 +19,10 @@ use crate::name;
 use crate::runner::Store;
 
 /// The nanoseconds by which the ledger's time may gain without a leap. It is also the most by which
-/// the present is believed to be after the newest moment.
+/// the present is believed to be after the newest restore point.
 const GAIN_MAX: u64 = MINUTE;
 
-/// The maker's comparison of the ledger's time with its monotonic clock.
+/// The detector of leaps, which is the maker's comparison of the ledger's time with its monotonic clock.
 #[derive(Default)]
 pub(crate) struct LeapWatch {
     /// The least lead of the ledger's time over the monotonic time since the last leap.
@@ -30,13 +30,13 @@ pub(crate) struct LeapWatch {
 }
 
 impl LeapWatch {
-    /// Creates the watch of a maker that finds this newest moment at the monotonic time `now`.
+    /// Creates the detector for a maker that finds this newest restore point at the monotonic time `now`.
     pub(crate) fn after(newest: Option<u64>, now: u64) -> Self {
         let lead = newest.map(|time| i128::from(time) - i128::from(now));
         Self { lead }
     }
 
-    /// Stores the leap before a moment, if there is one. `now` is the monotonic time of its marks.
+    /// Stores the leap before a restore point, if there is one. `now` is the monotonic time of its barriers.
     pub(crate) async fn pass(
         &mut self,
         store: &Store,
@@ -66,7 +66,7 @@ impl LeapWatch {
 /// The present, and the leaps before it. All times are in nanoseconds since the Unix epoch.
 pub(super) struct Ages {
     pub(super) newest_moment: Option<u64>,
-    /// The earliest present that any witness tells.
+    /// The current time, by the slowest of the available clocks.
     now: u64,
     /// The leaps in the order of their beginnings. Those of two makers may overlap.
     pub(super) leaps: Vec<Range<u64>>,
@@ -75,7 +75,7 @@ pub(super) struct Ages {
 impl Ages {
     pub(super) async fn read(store: &Store) -> Result<Self, ObjectError> {
         store.read_clock().await?;
-        // A leap is stored before its moment, so it is listed after it.
+        // A leap is stored before its restore point, so it is listed after it.
         let newest_moment = newest_moment(store, u64::MAX).await?;
         if is_planted(Mutant::AgesByOwnClock) {
             let (now, leaps) = (store.wall(), Vec::new());

@@ -15,7 +15,7 @@ use crate::name::{Owner, StateName, states_of};
 use crate::runner::{InOrder, Store};
 use crate::state::StoredState;
 
-/// Extends the locks that end soon among these states and the log after the index `after`.
+/// Extends the locks that end soon among these stored snapshots and the log after the index `after`.
 pub(super) async fn extend(
     store: &Store,
     objects: &mut GroupObjects<'_>,
@@ -25,7 +25,7 @@ pub(super) async fn extend(
 ) -> Result<(), ObjectError> {
     let (now, margin) = (store.second(), period_seconds.min(DAY / SECOND));
     let (soon, until) = (now + margin, now + 2 * margin);
-    // The ledger's time may be ahead, so the store says which states are old.
+    // The ledger's time may be ahead, so the store says which stored snapshots are old.
     let mut listed = match states.first() {
         Some(state) => store.list_all(&states_of(state.group)).await?,
         None => Vec::new(),
@@ -61,8 +61,8 @@ pub(super) async fn extend(
     Ok(())
 }
 
-/// Keeps the objects that any other may need locked for longer than all others, whose locks end
-/// within two periods.
+/// Extends the locks of the objects on which all others may depend, so that they outlast every
+/// other lock. Those end within two periods.
 pub(crate) async fn extend_longest(store: &Store, period_seconds: u64) -> Result<(), ObjectError> {
     store.read_clock().await?;
     let eighths =
@@ -122,7 +122,7 @@ async fn lock_all(
     lock(last).await
 }
 
-/// Returns the Unix time in seconds until which the newest state has locked all chapters.
+/// Returns the Unix time in seconds until which the newest stored snapshot has locked all chapters.
 async fn chapters_locked_until(
     store: &Store,
     objects: &mut GroupObjects<'_>,

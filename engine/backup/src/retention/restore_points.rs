@@ -1,4 +1,4 @@
-//! Thins and expires moments. Any earlier time can be restored from a later moment, so few suffice.
+//! Thins and expires restore points. Any earlier time can be restored from a later restore point, so few suffice.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use crate::runner::{InOrder, Store};
 /// The number of groups whose logs are checked concurrently.
 const GROUPS_AT_ONCE: usize = 16;
 
-/// Returns the interval in which one moment of this age is kept.
+/// Returns the interval in which one restore point of this age is kept.
 const fn interval(age: u64) -> u64 {
     match age {
         0..HOUR => 1,
@@ -26,9 +26,9 @@ const fn interval(age: u64) -> u64 {
     }
 }
 
-/// Removes the moments that have expired or that later ones stand in for. It keeps all of the last
-/// hour, one a minute for a day, one an hour for a month and then one a day, and always the newest
-/// moment and the newest before each gap.
+/// Removes the restore points that have expired or that later ones stand in for. It keeps all of
+/// the last hour, one a minute for a day, one an hour for a month and then one a day, and always
+/// the newest restore point and the newest before each gap.
 ///
 /// # Errors
 /// Fails if the store fails. It can be repeated at any time.
@@ -37,7 +37,7 @@ pub async fn thin_moments(store: &Store, policy: Policy) -> Result<(), ObjectErr
     let (horizon, age_of) = (horizon(store, &ages, policy).await?, ages.of_times());
     let kept_from = horizon.map_or(0, |horizon| horizon.time);
     let mut from = match policy {
-        // The moments of the kept period are locked, and there may be millions of them.
+        // The restore points of the kept period are locked, and there may be millions of them.
         Policy::Lock(_) => kept_from.checked_sub(1),
         _ => Some(ages.time_of(HOUR).max(kept_from)),
     };
@@ -97,7 +97,7 @@ async fn remove_probes(store: &Store, policy: Policy) -> Result<(), ObjectError>
     .await
 }
 
-/// Returns whether the store has every group's log from the earlier moment to the later one.
+/// Returns whether the store has every group's log from the earlier restore point to the later one.
 async fn stands_in(
     groups: &mut [GroupObjects<'_>],
     later: &StoredMoment,

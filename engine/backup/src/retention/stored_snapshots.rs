@@ -1,4 +1,4 @@
-//! Thins and expires the states of one group, and removes the blocks that no state names.
+//! Thins and expires the stored snapshots of one group, and removes the blocks that no stored snapshot names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -16,10 +16,10 @@ use crate::name::{self, StateName};
 use crate::runner::Store;
 use crate::state::{BLOCK_BYTES, StoredState};
 
-/// The number of newest states that are not thinned.
+/// The number of newest stored snapshots that are not thinned.
 const NEWEST_KEPT: usize = 2;
 
-/// Returns the longest interval in which only one state is kept. The log expires in steps of this
+/// Returns the longest interval in which only one stored snapshot is kept. The log expires in steps of this
 /// length, so it is a small part of the kept period. Each interval is a multiple of the shorter ones.
 fn longest_interval(policy: Policy) -> u64 {
     let Some(period) = period_of(policy) else {
@@ -29,7 +29,7 @@ fn longest_interval(policy: Policy) -> u64 {
     intervals.find(|one| *one <= period / 4).unwrap_or(1)
 }
 
-/// Returns the interval in which one state of this age is kept.
+/// Returns the interval in which one stored snapshot of this age is kept.
 fn interval(age: u64, policy: Policy) -> u64 {
     longest_interval(policy).min(match age {
         0..DAY => HOUR,
@@ -38,10 +38,10 @@ fn interval(age: u64, policy: Policy) -> u64 {
     })
 }
 
-/// Removes the states of a group that have expired or that older ones stand in for, and then the
-/// blocks that no state names. It keeps the newest two states, one an hour for a day, one a day for
-/// a month and then one a month, and always the first state after each gap. Under
-/// [`Policy::Lock`], it also extends the locks of old objects that the kept period still needs.
+/// Removes the stored snapshots of a group that have expired or that older ones stand in for, and then
+/// the blocks that no stored snapshot names. It keeps the newest two stored snapshots, one an hour for a
+/// day, one a day for a month and then one a month, and always the first stored snapshot after each gap.
+/// Under [`Policy::Lock`], it also extends the locks of old objects that the kept period still needs.
 ///
 /// Returns the highest log index that may expire, which is 0 while all log is needed.
 ///
@@ -65,7 +65,7 @@ pub async fn thin_group_with_grace(
     let (horizon, lost) = (horizon(store, &ages, policy).await?, BTreeSet::new());
     let mut objects = GroupObjects::new(store, &lost, group);
     let states = objects.states().await?;
-    // Thinning never removes the first state of a longest interval.
+    // Thinning never removes the first stored snapshot of a longest interval.
     let (mut anchors, mut seen) = (states.clone(), BTreeSet::new());
     anchors.retain(|state| seen.insert(state.time / longest_interval(policy)));
     let base = match &horizon {
@@ -100,8 +100,8 @@ pub async fn thin_group_with_grace(
     Ok(expires_upto)
 }
 
-/// Returns the newest of these states that is a base for the horizon, and makes everything before it
-/// needless.
+/// Returns the newest of these stored snapshots that is a base snapshot for the horizon, and makes
+/// everything before it needless.
 async fn base_of(
     store: &Store,
     objects: &mut GroupObjects<'_>,
@@ -122,8 +122,8 @@ async fn base_of(
     Ok(None)
 }
 
-/// Returns whether the store has those chapters of a state's old history that the log before the
-/// state could rebuild. The loss of an earlier chapter is not made worse by expiry.
+/// Returns whether the store has those chapters of a stored snapshot's old history that the log before
+/// the stored snapshot could rebuild. The loss of an earlier chapter is not made worse by expiry.
 async fn has_old_history(
     store: &Store,
     objects: &mut GroupObjects<'_>,
@@ -170,8 +170,8 @@ async fn has_chapters(
     }))
 }
 
-/// Removes the blocks of snapshots that are past the grace period and that none of `states` names.
-/// An upload may continue with old blocks, so those from the newest state's index on stay.
+/// Removes the blocks of snapshots that are past the grace period and that none of `states` names. An
+/// upload may continue with old blocks, so those from the newest stored snapshot's index on stay.
 async fn remove_blocks(
     store: &Store,
     group: u64,
@@ -194,7 +194,7 @@ async fn remove_blocks(
     let mut doomed = Vec::new();
     for (index, mut blocks) in by_index {
         for state in states.iter().filter(|state| state.index == index) {
-            // Stray blocks at the index of a state are rare, so its table is read only for a day.
+            // Stray blocks at the index of a stored snapshot are rare, so its table is read only for a day.
             let day_ago = now.saturating_sub(DAY / SECOND);
             if blocks.iter().all(|block| block.written + grace < day_ago) {
                 blocks.clear();

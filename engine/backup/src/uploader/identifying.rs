@@ -1,4 +1,4 @@
-//! The uploader's part in the store's identity: it has the store checked, and tells the cores the result.
+//! The uploader's part in the store's identity: it has the store checked, and reports the result to the cores.
 
 use cold::store::ObjectStore;
 use shard::history::orders::Event;
@@ -6,7 +6,7 @@ use shard::history::orders::Event;
 use super::{Answer, Uploader};
 
 impl<S: ObjectStore> Uploader<S> {
-    /// Carries out the cores' orders to identify the store.
+    /// Carries out the cores' commands to identify the store.
     pub(super) fn identify(&mut self, now: u64) {
         for (group, origin, is_surveyed) in std::mem::take(&mut self.identifications) {
             self.standings.entry(group).or_default();
@@ -17,7 +17,7 @@ impl<S: ObjectStore> Uploader<S> {
         }
     }
 
-    /// Sends the store's standing to each core that has asked for it and has an older one.
+    /// Sends the store's status to each core that has requested it and has an older one.
     pub(super) fn tell_standing(&mut self, now: u64) {
         let mut standing = self.expectation.standing(now);
         standing.chores_every = self.chores_every;

@@ -1,4 +1,4 @@
-//! The uploader's procedures, which survey a group, store its state and apply its retention.
+//! The uploader's procedures, which survey a group, store its stored snapshot and apply its retention.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -77,7 +77,7 @@ impl Queue {
 }
 
 impl<S: ObjectStore> Uploader<S> {
-    /// Carries out an order of a group's leader.
+    /// Carries out a command of a group's leader.
     pub fn order(&mut self, group: u64, order: Order) {
         self.is_ready = true;
         match order {
@@ -145,9 +145,9 @@ impl<S: ObjectStore> Uploader<S> {
         }
     }
 
-    /// Runs a group's retention and then its chores, if they are due. The group's leader may call
-    /// this as often as it likes, but only after it has accepted the stored log. `second` is the
-    /// Unix time.
+    /// Runs a group's retention and then its store maintenance, if they are due. The group's leader
+    /// may call this as often as it likes, but only after it has accepted the stored log. `second`
+    /// is the Unix time.
     pub fn tend(&mut self, group: u64, second: u64) {
         let kept = self.groups.entry(group).or_default();
         // A clock that has gone back must not suspend them.
@@ -160,7 +160,7 @@ impl<S: ObjectStore> Uploader<S> {
         let grace = self.grace;
         let result = async move {
             store.read_clock().await?;
-            // After a restart, only the store shows that there is a backup until a mark arrives.
+            // After a restart, only the store shows that there is a backup until a barrier arrives.
             let has_backup = has_marks
                 || newest_moment(&store, u64::MAX).await?.is_some()
                 || !state::list(&store, group).await?.is_empty();

@@ -1,7 +1,7 @@
 //! Verifies a group's old history: that the store has each file, and that each is the right one.
 //!
-//! A state has no table of these files. Its snapshot says which chapters there are, the heads in the
-//! store say which volumes, and the chain of checksums ties all of them to the state's own chapters.
+//! A stored snapshot has no table of these files. Its snapshot file says which chapters there are, the heads in the
+//! store say which volumes, and the chain of checksums ties all of them to the stored snapshot's own chapters.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ use crate::state::StoredState;
 /// The number of missing files of one group that are named. The rest are only counted.
 const NAMED_MAX: u64 = 1_000;
 
-/// The chapters that a group's states have, each with its link if its last block was read.
+/// The chapters that a group's stored snapshots have, each with its link if its last block was read.
 pub(super) type OfStates = BTreeMap<u64, Option<Link>>;
 
 /// The files of one group that the store lists.
@@ -30,7 +30,7 @@ pub(super) struct Listing {
     group: u64,
     chapters: Vec<ListedFile>,
     volumes: Vec<ListedFile>,
-    /// The order of the chapters, if a snapshot has told it.
+    /// The order of the chapters, once it was read from a snapshot.
     order: Option<ChapterOrder>,
 }
 
@@ -78,7 +78,7 @@ enum Content {
 
 impl Verification<'_> {
     /// Lists the old history, and reports the files that are missing. `states` are the group's
-    /// states, up to the newest that can be read.
+    /// stored snapshots, up to the newest that can be read.
     pub(super) async fn list_old_history(
         &mut self,
         group: u64,
@@ -120,7 +120,7 @@ impl Verification<'_> {
         Ok(listing)
     }
 
-    /// Reports the files that the store lacks. `first` is the first chapter of the newest state.
+    /// Reports the files that the store lacks. `first` is the first chapter of the newest stored snapshot.
     async fn expect_all(&mut self, listing: &Listing, first: u64) -> Result<(), ObjectError> {
         let (group, order) = (listing.group, listing.order.as_ref());
         let counts = listing.counts(order.map_or(0, |it| it.volumes_before(first)));
@@ -148,7 +148,7 @@ impl Verification<'_> {
         Ok(())
     }
 
-    /// Finds by bisection the states that are older than the last acceptance of a loss.
+    /// Finds by bisection the stored snapshots that are older than the last acceptance of a loss.
     async fn find_outdated(
         &mut self,
         states: &[StateName],
@@ -166,8 +166,8 @@ impl Verification<'_> {
         Ok(())
     }
 
-    /// Returns a state's first chapter, and the order of its chapters if it has old history and its
-    /// snapshot can be read.
+    /// Returns a stored snapshot's first chapter, and the order of its chapters if it has old
+    /// history and its snapshot file can be read.
     async fn chapter_order(
         &self,
         name: StateName,
@@ -324,7 +324,7 @@ impl Verification<'_> {
             self.blocks += file.objects(group).count() as u64;
             let cause = match self.keep(content)? {
                 Some(Content::Bytes(bytes)) => take(file, bytes).err().map(str::to_owned),
-                // No two files of a history are equal, so one of them is a copy of the other.
+                // No two files of a timeline are equal, so one of them is a copy of the other.
                 Some(Content::Sealed(hash)) => (self.sealed.insert(hash, name.clone()))
                     .map(|other| format!("it has the same content as {other}")),
                 None => None,
@@ -370,8 +370,8 @@ async fn read(
 
 /// Returns the chapters and the heads that are intact, but do not belong under their names.
 ///
-/// It follows the chain of checksums backwards from the chapters that states vouch for. Where a lost
-/// chapter breaks that chain, the heads take its place.
+/// It follows the chain of checksums backwards from the chapters that stored snapshots list. Where
+/// a lost chapter breaks that chain, the heads of the volumes link both sides.
 fn misfits(
     links: &BTreeMap<u64, Link>,
     of_states: &OfStates,
@@ -384,7 +384,7 @@ fn misfits(
     let mut all = BTreeMap::from_iter(links.iter().map(|(number, link)| (*number, (*link, false))));
     all.extend((of_states.iter()).filter_map(|(number, link)| Some((*number, ((*link)?, true)))));
     let (mut chapters, mut volumes) = (Vec::new(), Vec::new());
-    // The last chapter that was accepted, and whether an unbroken chain ties it to a state.
+    // The last chapter that was accepted, and whether an unbroken chain ties it to a stored snapshot.
     let mut next: Option<(u64, Link, bool)> = None;
     for (number, (link, is_of_state)) in all.into_iter().rev() {
         let follower = next.filter(|(later, ..)| *later == number + 1);

@@ -92,13 +92,13 @@ impl Group {
         execute(&mut self.ledger, command(index, time, operation, payload))
     }
 
-    /// Loads a snapshot of its own state, as after a restart.
+    /// Loads a snapshot of its ledger, as after a restart.
     pub(super) fn restart(&mut self) {
         let snapshot = take_snapshot(&mut self.ledger, 1 << 20);
         restore_pieces(&mut self.ledger, &[], [&snapshot[..]]).unwrap();
     }
 
-    /// Returns the sealed segment with the entries that are not stored, up to the newest mark.
+    /// Returns the sealed segment with the entries that are not stored, up to the newest barrier.
     pub(super) fn seal(&self, group: u64) -> Option<(Segment, Vec<u8>)> {
         let (first, last) = (self.stored + 1, self.ledger.backup_mark()?.index.0);
         if first > last {
@@ -120,7 +120,7 @@ impl Group {
     }
 }
 
-/// Uploads a group's log up to its newest mark, and a state when a mark asks for one.
+/// Uploads a group's log up to its newest barrier, and a stored snapshot when a barrier requests one.
 async fn lead(store: Store, number: u64, group: Rc<RefCell<Group>>) {
     let (mut manifest, mut state) = (Manifest::empty(number), State::default());
     loop {
@@ -329,7 +329,7 @@ impl Cluster {
         output
     }
 
-    /// Returns all moments, oldest first, and checks that the catalog finds the objects of each.
+    /// Returns all restore points, oldest first, and checks that the catalog finds the objects of each.
     pub(super) fn moments(&mut self) -> Vec<StoredMoment> {
         let names = self.memory().objects().map(|(name, _)| name);
         let mut times = Vec::from_iter(names.filter_map(name::time_of_moment));

@@ -12,7 +12,7 @@ use crate::simulated_time::EPOCH;
 
 const PERIOD: u64 = 200;
 
-/// Returns a cluster with a state every ten seconds, whose backup is half as old as its period.
+/// Returns a cluster with a stored snapshot every ten seconds, whose backup is half as old as its period.
 fn keeping(policy: Policy, has_store_clock: bool) -> Cluster {
     let mut cluster = Cluster::new(1, 5);
     (cluster.settings.policy, cluster.has_store_clock) = (policy, has_store_clock);

@@ -10,7 +10,7 @@ use shard::history::orders::{Event, Order, Standing};
 
 use super::{CLUSTER, Leader, SECOND, segment};
 
-/// A node's process, and the newest standing that it was told.
+/// A node's process, and the newest status of the store that it has received.
 struct Node {
     leader: Leader,
     expectation: Expectation,
@@ -48,7 +48,7 @@ impl Node {
         node
     }
 
-    /// Returns the standing when the last check has become too old.
+    /// Returns the store's status when the last check has become too old.
     fn identify(&mut self, is_surveyed: bool) -> &Standing {
         let (cluster, origin) = (CLUSTER as u64, Some(self.origin));
         self.leader.now += 11 * SECOND;
@@ -70,7 +70,7 @@ impl Node {
         &self.standing
     }
 
-    /// Checks that the node reports this fault, and neither changes the store nor believes it.
+    /// Checks that the node reports this fault, and neither changes the store nor trusts its content.
     fn assert_refuses(&mut self, fault: &str) {
         let before = self.leader.names("");
         let standing = self.identify(true).clone();

@@ -5,8 +5,8 @@
 //! - Writing a top-tier index takes seconds, during which no rows could move from memory to disk.
 //!   From level 2 on, such an index is therefore split into parts that are written between later
 //!   tier-0 chapters.
-//! - From a group's first horizon on, volumes take the place of the upper tiers, and only tier-0
-//!   chapters follow.
+//! - From a group's first horizon on, volumes replace the upper tiers, and only tier-0 chapters
+//!   follow.
 
 use crate::chapter::Name;
 use crate::records::limits::{FANOUT_BITS, PART, PART_EVERY, PARTS};

@@ -29,7 +29,7 @@ use crate::records::transfer::{Transfer, TransferFlags};
 /// The bit in the `user_data_64` of a transaction's record that says that it has an [`Ending`].
 const HAS_ENDING: u64 = 1 << 63;
 
-/// The place in a row at which its part of a record of the audit trail begins, and that part's size.
+/// The offset in a row at which its part of a record of the audit trail begins, and that part's size.
 const TRAIL_START: usize = size_of::<u128>();
 pub(crate) const TRAIL_BYTES: usize = core::mem::offset_of!(Transfer, flags) - TRAIL_START;
 /// The flag of the first row of such a record.

@@ -2,9 +2,9 @@
 //! in place.
 //!
 //! The leading bits of a hash select a *group*, which is a hash bucket. An entry has 32 bits: the
-//! rest of the hash, followed by the row's position within the rows that the chapter covers
-//! (`place` in the code). The entries of a group are adjacent and sorted. Up to 1,024 groups form a
-//! *slice*, which starts with a table of their offsets.
+//! rest of the hash, followed by the row's position within the rows that the chapter covers. The
+//! entries of a group are adjacent and sorted. Up to 1,024 groups form a *slice*, which starts with
+//! a table of their offsets.
 //!
 //! ```text
 //! slice 0 | slice 1 | ...      each: group offsets and their end (u32), then the entries (u32)

@@ -18,7 +18,8 @@ pub(crate) struct AccountCreation<'a> {
     digest: &'a mut Digest,
     /// The number of accounts that the current chain has created, or `None` outside a chain.
     chain: Option<usize>,
-    /// True once a right has refused an imported account. The later ones would leave no place for its timestamp.
+    /// True once a right has refused an imported account. Later imported accounts then fail too,
+    /// because a retry's timestamp could not come before theirs.
     is_import_stopped: bool,
 }
 
@@ -171,7 +172,7 @@ fn judge(books: &Books, event: &Account, at: u64) -> Result<u64, (CreateAccountS
 }
 
 impl Account {
-    /// Returns the status with which this account's own fields are refused, whatever the books contain.
+    /// Returns the status with which this account's own fields are refused, whatever the ledger's state is.
     #[doc(hidden)]
     #[must_use]
     pub fn flaw(&self) -> Option<CreateAccountStatus> {

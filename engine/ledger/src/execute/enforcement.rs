@@ -1,4 +1,4 @@
-//! Asks the version in force about events, and keeps the totals and the explanations of refusals.
+//! Evaluates events against the active version of the rules, and keeps the totals and the explanations of refusals.
 //!
 //! - Rules come after all of the ledger's own checks, so they see the amount that would move.
 //! - For a client without the right, an account or a pending transfer does not exist.
@@ -242,7 +242,8 @@ impl Regime {
         Ok(allowed)
     }
 
-    /// Returns whether the current command is a rehearsal, which makes a ruling.
+    /// Returns whether the current command is a rehearsal (a dry run that is rolled back), which
+    /// yields a rule decision.
     #[inline(always)]
     pub(crate) fn is_rehearsing(&self) -> bool {
         (self.acting.as_ref()).is_some_and(|acting| acting.ruling.is_some())

@@ -95,8 +95,8 @@ fn limits_debits(account: &AccountState) -> Option<bool> {
     (on_debits || on_credits).then_some(on_debits)
 }
 
-/// The range of what a claimed account has available, over all outcomes of the open intents and of
-/// the events so far.
+/// The range of what an account with an escrow has available, over all outcomes of the open intents
+/// and of the events so far.
 #[derive(Clone, Copy)]
 struct Bounds {
     low: i128,
@@ -117,7 +117,7 @@ pub(crate) struct Escrow<'a> {
     bounds: IdMap<Bounds>,
     /// While a linked chain of a batch is examined, the bounds that its accounts had before the chain began.
     before_chain: Option<IdMap<Bounds>>,
-    /// The account in whose line the first held event belongs, unless it waits only for an id.
+    /// The account in whose queue the first held event belongs, unless it waits only for an id.
     pub(crate) line: Option<u128>,
     /// The most that the events so far add to each sum that an intent changes.
     added: BTreeMap<(u32, u128), u128>,
@@ -188,8 +188,8 @@ impl<'a> Escrow<'a> {
         is_held
     }
 
-    /// Returns whether a total could refuse an event because of an intent. The version that waits is
-    /// asked too, because the command that has the event may bring it into force.
+    /// Returns whether a total could refuse an event because of an intent. The version that waits
+    /// is checked too, because the command that has the event may bring it into force.
     fn holds_sums(&mut self, event: &Transfer) -> Option<bool> {
         let (books, totals) = (self.books, &self.books.rules.totals);
         if totals.of_intents.is_empty() || event.flags().has(TransferFlags::RESOLVING) {
@@ -230,8 +230,8 @@ impl<'a> Escrow<'a> {
         None
     }
 
-    /// Returns an upper bound on the amount that an event moves. A balancing transfer usually asks
-    /// for the largest possible amount, but can move only what its account has received.
+    /// Returns an upper bound on the amount that an event moves. A balancing transfer usually
+    /// requests the largest possible amount, but can move only what its account has received.
     fn most_moved(&mut self, [debit, credit]: &[Side; 2]) -> u128 {
         let is_small = |side: &Side, flag| {
             let is_small = |account: &AccountState| total(account) < LARGE;
@@ -400,7 +400,7 @@ impl Books {
         })
     }
 
-    /// Returns the accounts on which an intent for this transfer would have a claim.
+    /// Returns the accounts on which an intent for this transfer would hold an escrow.
     pub(super) fn accounts_of(&self, event: &Transfer) -> impl Iterator<Item = u128> + use<> {
         Side::both(self, event)
             .into_iter()
@@ -420,8 +420,8 @@ impl Books {
         events.iter().any(|event| escrow.holds_in_batch(event))
     }
 
-    /// Returns the claims of validated transfers. They depend only on what an intent keeps
-    /// unchanged, so a replica that restores a snapshot arrives at the same claims.
+    /// Returns the escrows of validated transfers. They depend only on what an intent keeps
+    /// unchanged, so a replica that restores a snapshot arrives at the same escrows.
     pub(crate) fn claims_of(&self, events: &[Transfer]) -> Vec<(u128, Claim)> {
         let mut claims: IdMap<(Claim, i128)> = IdMap::with_hasher(self.hasher);
         let sides = events.iter().filter_map(|event| Side::both(self, event));

@@ -3,8 +3,8 @@
 //!
 //! - A group validates the events by executing them and rolling them back, so all flags mean what
 //!   they mean in one group. If the result could depend on another intent, it answers "busy".
-//! - An event that violates a rule makes an intent too, which *objects*. Only the coordinator knows
-//!   which objection is the chain's first, and only that one may use up an id.
+//! - An event that violates a rule makes an intent too, which records the *failure*. Only the
+//!   coordinator knows which failure is the chain's first, and only that one may use up an id.
 //! - A post stores the events as ordinary rows, followed by the transaction's record. It cannot
 //!   fail, because the intent has set table capacity aside and other writes have respected it.
 
@@ -34,7 +34,7 @@ use crate::tables::open_transactions::count_down;
 use crate::tables::totals::Counted;
 use crate::tables::waiters::{WHOLE_GROUP, chain_id};
 
-/// The rows that an objecting intent may add: a spent id and the record.
+/// The rows that an intent with a failed event may add: a spent id and the record.
 pub(super) const OBJECTION_ROWS: usize = 2;
 
 /// The first event of a part that violates a rule: its index and its result.
@@ -131,7 +131,7 @@ impl Transacting<'_> {
         head.answer(now)
     }
 
-    /// Returns the answer for a chain that must wait for another's ids, or for its turn in a line.
+    /// Returns the answer for a chain that must wait for another's ids, or for its turn in a queue.
     fn hold_before_validation(
         &mut self,
         number: u128,
@@ -314,8 +314,8 @@ impl Transacting<'_> {
         record.answer(ending)
     }
 
-    /// Records that the gate of an open transaction was asked, and returns whether the action ends
-    /// the transaction. A delegation never does, and a withdrawal only before any delegation.
+    /// Records a delegation or a withdrawal in the home group of an open transaction, and returns whether the
+    /// action ends the transaction. A delegation never does, and a withdrawal only before any delegation.
     fn may_end(&mut self, number: u128, action: u32) -> bool {
         let was_undelegated = self.books.transactions.undelegated.remove(&number);
         let may_withdraw = was_undelegated || is_planted(Mutant::WithdrawsAfterDelegation);
@@ -335,7 +335,7 @@ impl Transacting<'_> {
             }
             return;
         }
-        // The ruling has the releases that count.
+        // The rule decision already has the releases for the audit trail.
         let noted = self.books.rules.releases.len();
         let mut creation =
             TransferCreation::unprimed(self.books, self.digest, self.undo_log, events);

@@ -87,7 +87,7 @@ pub(crate) fn judge(
 }
 
 impl Transfer {
-    /// Returns the status with which this transfer's own fields are refused, whatever the books contain.
+    /// Returns the status with which this transfer's own fields are refused, whatever the ledger's state is.
     #[doc(hidden)]
     #[must_use]
     pub fn flaw(&self) -> Option<CreateTransferStatus> {

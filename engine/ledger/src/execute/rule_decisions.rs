@@ -2,8 +2,8 @@
 //!
 //! - A part is judged only when it is reserved, because resolving it must not fail.
 //! - Its transfers count in their totals while the intent is open, and a void gives them back.
-//! - The first group at home also judges the transfers that the chain sends to other regions, before
-//!   any of them is sent. The audit trail keeps each.
+//! - The home group also judges the transfers that the chain sends to other regions, before any of
+//!   them is sent. The audit trail keeps each.
 
 use rules::facts::Facts;
 use rules::judge::Cause;
@@ -23,14 +23,15 @@ use crate::tables::digest::Digest;
 use crate::tables::intents::IntentHead;
 
 impl Regime {
-    /// Begins to collect what the rules make of a part, if the group has rules. `is_strict` is true at level 6.
+    /// Begins to collect the rule decision for this group's part of a transaction, if the group has
+    /// rules. `is_strict` is true at level 6.
     pub(super) fn begin_ruling(&mut self, context: &Context, has_outgoing: bool, is_strict: bool) {
         let version = self.version();
         let Some(acting) = &mut self.acting else {
             return;
         };
-        // Only the gate sees the outgoing transfers, so the chain's other groups at home assume the
-        // strictest rule for them.
+        // Only the home group sees the outgoing transfers, so the chain's other local groups assume
+        // the strictest rule for them.
         let is_blind = context.has(Context::AT_HOME) && context.gate != 0 && !has_outgoing;
         let rules = self
             .in_force
@@ -48,8 +49,8 @@ impl Regime {
         }));
     }
 
-    /// Takes back the releases after the first `kept`. Those of a rehearsal go to its ruling, because marks and
-    /// versions may change before the intent is posted.
+    /// Forgets all noted releases of held transfers except the first `kept`. Those of a rehearsal
+    /// go to its rule decision, because marks and versions may change before the intent is posted.
     #[inline]
     pub(super) fn undo_releases(&mut self, kept: usize) {
         if self.releases.len() > kept {
@@ -62,8 +63,8 @@ impl Regime {
 }
 
 impl Books {
-    /// Judges the outgoing transfers of a chain whose first transfer at home debits `payer`. Returns the
-    /// index and the status of the first that is refused.
+    /// Judges the outgoing transfers of a chain whose first local transfer debits `payer`. Returns
+    /// the index and the status of the first that is refused.
     pub(super) fn judge_outgoing(
         &mut self,
         payer: u128,
@@ -126,7 +127,7 @@ impl Books {
         }
     }
 
-    /// Returns the ruling of a rehearsal, in which this event has failed if one is given.
+    /// Returns the rule decision of a rehearsal, in which this event has failed if one is given.
     pub(super) fn end_ruling(&mut self, failed: Option<&Transfer>) -> Option<Box<Ruling>> {
         let acting = self.rules.acting.as_mut()?;
         let (mut ruling, refusal) = (acting.ruling.take()?, acting.refusal.take());
@@ -143,7 +144,7 @@ impl Books {
         Some(ruling)
     }
 
-    /// Returns whether a ruling refuses a transfer for a sum that depends on another open intent.
+    /// Returns whether a rule decision refuses a transfer for a sum that depends on another open intent.
     pub(super) fn is_provisional(&self, ruling: &Ruling) -> bool {
         let is_open = || {
             let ((refusal, _), edition) = (ruling.refusal.as_ref()?, self.rules.in_force.as_ref()?);
@@ -204,8 +205,8 @@ impl Books {
 }
 
 impl Transacting<'_> {
-    /// Returns whether the caller may ask about a transaction, or end it. A restricted client may do
-    /// so only for its own intents, and for reservations in ledgers in which it may pay.
+    /// Returns whether the caller may query a transaction, or end it. A restricted client may do so
+    /// only for its own intents, and for reservations in ledgers in which it may pay.
     pub(super) fn is_callers(&self, number: u128) -> bool {
         let (books, acting) = (&*self.books, self.books.rules.acting.as_ref());
         let Some(acting) = acting.filter(|acting| acting.permit.is_restricted()) else {

@@ -102,7 +102,7 @@ impl Transacting<'_> {
         if is_planted(Mutant::DecidedAgain) && !is_open && action == 1 {
             return Answer::new(State::Posted, self.at.first);
         }
-        // Only an intent can be a gate, so a delegation or a withdrawal ends no reservation.
+        // Only an intent can make this the home group, so a delegation or a withdrawal ends no reservation.
         if !is_open || action >= TELL {
             return answer;
         }
@@ -237,7 +237,7 @@ pub(super) const fn differ(one: u64, other: u64) -> bool {
 }
 
 /// Returns whether the transaction is new and the transfer table has too little capacity for it. An
-/// intent needs less, because it can object that its events do not fit.
+/// intent needs less, because it can record the failure that its events do not fit.
 pub(crate) fn lacks_room(books: &Books, head: &Reserve, own: &[Transfer]) -> bool {
     let rows = match makes_intent(books, head) {
         true => OBJECTION_ROWS,

@@ -1,4 +1,4 @@
-//! Accepts versions of the rules, and brings each into force when its moment has come.
+//! Accepts versions of the rules, and brings each into force at its activation time.
 //!
 //! - Every replica verifies the signatures itself, when it applies the entry.
 //! - A version comes into force between two commands, so each event is judged by exactly one.
@@ -104,7 +104,7 @@ impl Books {
         PutRulesStatus::Created
     }
 
-    /// Brings the waiting version into force if its moment is not after `at`. Returns true if it did.
+    /// Brings the waiting version into force if its activation time is not after `at`. Returns true if it did.
     #[inline]
     pub(crate) fn switch_rules(&mut self, digest: &mut Digest, at: u64) -> bool {
         let Some(from) = self.rules.next_switch().filter(|from| *from <= at) else {
@@ -124,8 +124,8 @@ impl Books {
         true
     }
 
-    /// Returns the cluster from which a group with rules was restored as `cluster`, until its history has an
-    /// origin there. A history from below level 6 has no origin, but its rules name their cluster.
+    /// Returns the cluster from which a group with rules was restored as `cluster`, until its timeline has an
+    /// origin there. A timeline from below level 6 has no origin, but its rules name their cluster.
     pub(crate) fn restored_from(&self, cluster: u64) -> Option<u64> {
         let (old, newest) = (self.transfers.rows().old(), self.rules.newest()?);
         let from = (old.origin).map_or(newest.policy().cluster, |origin| origin.cluster.get());

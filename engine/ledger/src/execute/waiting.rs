@@ -1,4 +1,4 @@
-//! Puts the events that must wait into the [lines](crate::tables::waiters) of their accounts.
+//! Puts the events that must wait into the [queues](crate::tables::waiters) of their accounts.
 
 use crate::records::account::Account;
 use crate::records::mutants::{Mutant, is_planted};
@@ -44,8 +44,8 @@ impl Books {
         })
     }
 
-    /// Returns the answer for a chain that must wait, and gives it a place in this line if it asks for one.
-    /// `is_barred` is true if it waits only because others are ahead of it.
+    /// Returns the answer for a chain that must wait, and adds it to this queue if it requests
+    /// that. `is_barred` is true if it waits only because others are ahead of it.
     pub(super) fn hold_chain(
         &mut self,
         context: &Context,
@@ -70,7 +70,7 @@ impl Books {
         Answer::new(State::Busy, now).because(position, HELD)
     }
 
-    /// Returns the id of the first of these new accounts that must wait, and the account of its line.
+    /// Returns the id of the first of these new accounts that must wait, and the account of its queue.
     pub(crate) fn first_account_in_line(&self, events: &[Account]) -> Option<(u128, u128)> {
         let id = events
             .iter()
@@ -81,14 +81,14 @@ impl Books {
         Some((id, if has_imports { WHOLE_GROUP } else { id }))
     }
 
-    /// Gives the event of a held write with this id a place in the line of an account.
+    /// Adds the event of a held write with this id to the queue of an account.
     pub(crate) fn hold_write(&mut self, id: u128, account: u128, now: u64) {
         if self.features.fair_waiting {
             self.transactions.waiters.add(account, id, now, false, now);
         }
     }
 
-    /// Takes the events of a write out of their lines.
+    /// Takes the events of a write out of their queues.
     #[inline]
     pub(crate) fn end_waits(&mut self, ids: impl Iterator<Item = u128>, now: u64) {
         if !self.transactions.waiters.is_empty() {

@@ -1,6 +1,6 @@
-//! The ledger's part in a backup: it remembers marks and changes, and says when a command begins.
+//! The ledger's part in a backup: it remembers barriers and changes, and says when a command begins.
 //!
-//! The memory of marks is in no snapshot or digest, and no write's reply depends on it.
+//! The record of barriers is in no snapshot or digest, and no write's reply depends on it.
 
 use raft::ids::Index;
 use raft::state_machine::{BackupMark, Command, StateMachine};
@@ -51,7 +51,7 @@ impl Ledger {
         }
     }
 
-    /// Applies a write, and records whether it changed the books.
+    /// Applies a write, and records whether it changed the ledger's state.
     pub(super) fn write_and_note(
         &mut self,
         request: &Write<'_>,
@@ -74,12 +74,12 @@ impl Ledger {
         }
     }
 
-    /// Applies a mark.
+    /// Applies a barrier.
     pub(super) fn mark(&mut self, wants_snapshot: bool, command: Command<'_>, reply: &mut Vec<u8>) {
         let (index, digest) = (command.index.0, self.digest());
         let rows = self.books.transfers.len();
         self.timestamp = self.begin(command.time).first;
-        // An earlier mark covers neither the expiries of this one, nor changes that are unknown.
+        // An earlier barrier covers neither the expiries of this one, nor changes that are unknown.
         if self.marks.marked_at == 0 || self.books.transfers.len() > rows {
             self.marks.changed_at.set(index.saturating_sub(1));
         }

@@ -65,8 +65,8 @@ pub(super) fn may_read(permit: &Permit, read: &Read<'_>) -> bool {
 }
 
 impl Ledger {
-    /// Tells the ledger the number of its cluster. Until then, its leader admits a version of the rules
-    /// for any cluster. Applying never depends on it, because a backup may be restored under another.
+    /// Sets the number of the ledger's cluster. Until then, its leader admits a version of the rules for
+    /// any cluster. Applying never depends on it, because a backup may be restored under another.
     pub const fn belong_to(&mut self, cluster: u64) {
         self.cluster = Some(cluster);
     }

@@ -1,5 +1,5 @@
-//! The ledger's part in keeping old history out of memory: it applies the entries that move the
-//! horizon and that recall rows, and connects its keeper and its readers to their owner.
+//! The ledger's part in keeping old history out of memory: it applies the entries that move the horizon
+//! and that carry prefetched rows, and connects volume maintenance and the readers to their owner.
 
 use raft::old_history::{Conditions, FileAnswer, FileOrder, OldHistory, Recall, Report, Wait};
 use raft::state_machine::{Command, QueryProgress};
@@ -17,8 +17,8 @@ use crate::volumes::maintenance::Keeper;
 use crate::volumes::names::{CHILD_BITS, CHILDREN};
 use crate::volumes::reader::Reader;
 
-/// The number of whole volumes that stay above the horizon, so that a prompt retry needs no recall
-/// and followers have had time to make the volumes below it.
+/// The number of whole volumes that stay above the horizon, so that a prompt retry needs no
+/// prefetch and followers have had time to make the volumes below it.
 const VOLUMES_ABOVE: usize = 2;
 
 /// The number of volumes above the horizon from which new transfers are refused as "busy".
@@ -61,7 +61,7 @@ impl Ledger {
         core::cmp::max_by_key(applied, self.expected, |horizon| horizon.rows.get())
     }
 
-    /// Gives the history its origin in a cluster unless it has one there, and records a restore that has led to it.
+    /// Gives the timeline its origin in a cluster unless it has one there, and records a restore that has led to it.
     fn set_origin(&mut self, cluster: U64, time: u64) {
         if let Some(from) = self.books.restored_from(cluster.get()) {
             let (restore, at) = (Restore::new(from, cluster.get()), self.times(time).first);
@@ -107,7 +107,7 @@ impl Ledger {
         }
     }
 
-    /// Performs one step of a recall; see `StateMachine::recall`.
+    /// Performs one step of a prefetch; see `StateMachine::recall`.
     pub(super) fn recall_rows(
         &self,
         operation: u8,
@@ -138,7 +138,7 @@ impl Ledger {
         recall
     }
 
-    /// Runs a function that sees the old history itself, and not only the recalled rows.
+    /// Runs a function that sees the old history itself, and not only the prefetched rows.
     pub(super) fn reading<T>(&self, read: impl FnOnce() -> T) -> T {
         let old = self.books.transfers.rows().old();
         let was_reading = old.is_reading.replace(true);

@@ -1,7 +1,7 @@
 //! Begins the cursor of each read operation, and keeps it from one slice to the next.
 //!
-//! A slice that misses a page of old history is taken back as far as its first miss, and the read
-//! waits until the page is in the cache.
+//! A slice that misses a page of old history is rolled back to its first miss, and the read waits
+//! until the page is in the cache.
 
 use core::any::Any;
 
@@ -48,7 +48,7 @@ pub(super) fn missed(progress: &(dyn Any + Send)) -> Option<&Missed> {
         .map(|progress| &progress.1)
 }
 
-/// Returns the largest reply that a read can have, and whether its work grows with the books. A
+/// Returns the largest reply that a read can have, and whether its work grows with the tables. A
 /// request that is no valid read has the default cost.
 #[must_use]
 pub fn query_cost(operation: u8, body: &[u8]) -> QueryCost {

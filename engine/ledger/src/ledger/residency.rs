@@ -1,5 +1,5 @@
-//! Tells the shard where the group's data may be. A place must be permitted both by the version in
-//! force and by the one that waits, so that no version ever begins with its data in the wrong place.
+//! Tells the shard where the group's data may be. A site must be permitted both by the version in force
+//! and by the one that waits, so that no version ever begins with its data at a forbidden site.
 
 use std::net::IpAddr;
 

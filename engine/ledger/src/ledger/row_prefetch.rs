@@ -1,6 +1,6 @@
 //! The leader's search for the rows below the horizon that applying a write may read.
 //!
-//! Entries that are in the log but not applied yet come before the write, so the search cannot ask
+//! Entries that are in the log but not applied yet come before the write, so the search cannot evaluate
 //! what the write would do now. It finds every row that the write can reach in any such order:
 //!
 //! - the rows with the ids of its events, of the pending transfers that they name, and of their
@@ -32,13 +32,13 @@ use crate::tables::outcomes::Ended;
 use crate::volumes::loader::Missed;
 use crate::volumes::sift::Verdict;
 
-/// The number of rows in one recall entry, which stays below a mebibyte with them.
+/// The number of rows in one prefetch entry, which stays below a mebibyte with them.
 const ENTRY_ROWS: usize = 7_000;
 
 /// The number of ids and timestamps that one step looks up in chapters.
 const LOOKUPS_AT_ONCE: usize = 256;
 
-/// Something that a write may look up.
+/// An id or a timestamp that a write may look up.
 #[derive(Clone, Copy)]
 enum Need {
     Id(u128),
@@ -166,7 +166,7 @@ pub(super) fn may_need_rows(request: &Write<'_>, books: &Books, horizon: &Horizo
     is_any
 }
 
-/// One need, and how far it has been searched.
+/// One needed id or timestamp, and the progress of the search for it.
 struct Item {
     need: Need,
     /// The number of rows that have been searched completely.
@@ -230,7 +230,7 @@ impl Search {
         }
     }
 
-    /// Continues the search below this horizon. The caller must have put the books into reading.
+    /// Continues the search below this horizon. The caller must have switched the tables to read the old history.
     pub(super) fn advance(&mut self, books: &Books, horizon: &Horizon) -> Recall {
         let (end, reader) = (
             horizon.rows.get() as usize,

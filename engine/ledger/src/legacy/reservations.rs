@@ -31,7 +31,7 @@ impl Transacting<'_> {
             return answer;
         }
         let most = self.books.reservations_max();
-        // Without an intent, the rules would never see the transfers that the chain sends abroad.
+        // Without an intent, the rules would never see the transfers that the chain sends to other regions.
         let is_clients = self
             .books
             .rules
@@ -200,7 +200,7 @@ impl Books {
         2 * own.len() + 1
     }
 
-    /// Records that the newest rows make or end reservations, which recalls must then follow.
+    /// Records that the newest rows make or end reservations, which the prefetch of old rows must then follow.
     fn note_promise(&mut self) {
         let rows = self.transfers.len() as u64;
         self.transfers.rows_mut().old_mut().promised_at = rows;

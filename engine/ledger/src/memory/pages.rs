@@ -260,7 +260,7 @@ impl<T: FromBytes + IntoBytes + Immutable + KnownLayout> Pages<T> {
     fn add_chunk(&mut self) {
         let chunk = self.spare.pop();
         let mut chunk = chunk.unwrap_or_else(|| Chunk::of(self.map_chunk()));
-        // With rows in both places, the processor would often mispredict where a random row is.
+        // With rows both in `head` and in chunks, the processor would often mispredict where a random row is.
         let head = core::mem::take(&mut self.head);
         chunk.rows_mut()[..head.len()]
             .as_mut_bytes()

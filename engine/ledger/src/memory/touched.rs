@@ -1,13 +1,13 @@
 //! Tracks which pages of a spill file were used recently and are therefore probably in memory.
 //!
-//! - The marks are only hints. A wrong one costs a page fault or a needless `madvise`.
-//! - All marks are cleared every [`COMMANDS`] commands, because the operating system may have
+//! - The bits are only hints. A wrong one costs a page fault or a needless `madvise`.
+//! - All bits are cleared every [`COMMANDS`] commands, because the operating system may have
 //!   evicted pages in the meantime.
 
 /// The number of accounts in a page of 4 KiB.
 const PAGE: usize = 32;
 
-/// The number of commands after which all marks are cleared. A page in constant use costs one
+/// The number of commands after which all bits are cleared. A page in constant use costs one
 /// `madvise` per this many commands.
 const COMMANDS: u32 = 1_024;
 
@@ -19,7 +19,7 @@ pub(crate) struct Touched {
 }
 
 impl Touched {
-    /// Counts a command, and clears all marks when the interval is over.
+    /// Counts a command, and clears all bits when the interval is over.
     pub(crate) fn next_command(&mut self) {
         self.commands += 1;
         if self.commands == COMMANDS {

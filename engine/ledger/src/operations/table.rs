@@ -87,7 +87,7 @@ macro_rules! operation_table {
                 /// Returns the transfers that match a filter.
                 145 QUERY_TRANSFERS QueryTransfers (QueryFilter) => (Transfer)
                     {query_transfers, quorate_query_transfers} by [Client Auditor];
-                /// Checks the books and returns counts and sums.
+                /// Checks that debits equal credits, and returns counts and sums.
                 200 AUDIT Audit () => (Audit) {} by [Client Auditor];
                 /// Returns the change stream from a given sequence number or timestamp on.
                 201 GET_CHANGES GetChanges (ChangesFilter) => (Change) {} by [Client Auditor];
@@ -107,7 +107,7 @@ macro_rules! operation_table {
                 /// Returns the transfers that match a filter and a range of amounts.
                 210 FIND_TRANSFERS FindTransfers (TransferFilter) => (Transfer)
                     {find_transfers, quorate_find_transfers} by [Client Auditor];
-                /// Returns the group's newest mark for a backup, and its changes since then.
+                /// Returns the group's newest backup barrier, and its changes since then.
                 225 GET_MARKS GetMarks () => (Marks) {} by [];
                 /// Returns the usage and the limits of the group's tables.
                 212 GET_LIMITS GetLimits () => (Capacity) {} by [Client Auditor Operator];

@@ -49,7 +49,7 @@ pub(crate) struct Restore {
     end: Option<End>,
     /// The first row of the chapters that the snapshot needs.
     first_row: usize,
-    /// True once the books are prepared for the snapshot's rows.
+    /// True once the tables are prepared for the snapshot's rows.
     has_begun_rows: bool,
     chapters: BTreeMap<u64, Chapter>,
     /// The section of the intents, which can be checked only when all other tables are complete.
@@ -125,7 +125,7 @@ impl Restore {
         Ok(head_bytes + bytes)
     }
 
-    /// Verifies a complete frame and adds its elements to the books.
+    /// Verifies a complete frame and adds its elements to the tables.
     fn frame(&mut self, books: &mut Books) -> Result<(), RestoreError> {
         let (head, elements) =
             FrameHead::read_from_prefix(&self.partial).map_err(|_| self.malformed())?;
@@ -292,7 +292,7 @@ impl Restore {
         Some(())
     }
 
-    /// Validates the snapshot's row and chapter counts, and prepares the books for its rows. The
+    /// Validates the snapshot's row and chapter counts, and prepares the tables for its rows. The
     /// limits and the splitting of indexes must be known by then.
     fn begin_rows(&self, books: &mut Books, head: &Head) -> Result<(), RestoreError> {
         let chapter_set = books.transfers.rows().chapter_set();

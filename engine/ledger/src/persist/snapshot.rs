@@ -87,7 +87,7 @@ pub(crate) const ORIGINS_VERSION: u32 = 7;
 /// The maximum size of a frame's elements, in bytes.
 pub(crate) const FRAME_BYTES_MAX: usize = 16 << 10;
 
-/// The replicated state outside the books: the last timestamp and the running digest.
+/// The replicated state outside the tables: the last timestamp and the running digest.
 #[derive(Clone, Copy)]
 pub(crate) struct Clock {
     /// The last timestamp that was assigned.
@@ -325,7 +325,7 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
-    /// Begins a snapshot of the current state of the books.
+    /// Begins a snapshot of the current state of the tables.
     pub(crate) fn begin(books: &mut Books, clock: &Clock, digest: u128) -> Self {
         books.freeze();
         let chapter_set = books.transfers.rows().chapter_set();
@@ -557,7 +557,7 @@ fn pack_accounts(books: &mut Books, out: &mut Vec<u8>) -> bool {
     !accounts.is_empty()
 }
 
-/// Returns the head, the events and the ruling of each intent, in the order of their numbers.
+/// Returns the head, the events and the rule decision of each intent, in the order of their numbers.
 fn intents(books: &Books) -> Vec<Transfer> {
     let (open, mut elements) = (&books.transactions, Vec::new());
     for intent in open.since.keys().filter_map(|one| open.intents.get(*one)) {

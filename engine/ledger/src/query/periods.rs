@@ -43,20 +43,20 @@ pub(crate) fn balances_at(books: &Books, permit: Permit) -> Box<dyn Cursor> {
     })
 }
 
-/// The search for the last row that debits or credits an account before a moment.
+/// The search for the last row that debits or credits an account before a given time.
 #[derive(Clone)]
 struct LastChange {
     walk: Walk,
     /// The timestamp of the account's creation.
     created: u64,
-    /// A search for a change of the account after the moment, and the account's current balances. It runs
-    /// first. If it finds no change, the current balances are the answer.
+    /// A search for a change of the account after that time, and the account's current balances. It
+    /// runs first. If it finds no change, the current balances are the answer.
     later: Option<(Walk, [u128; 4])>,
 }
 
 impl LastChange {
     /// Begins the search among the given numbers of accounts and rows. Returns `None` if the
-    /// request is invalid, or the account is hidden or did not exist at its moment.
+    /// request is invalid, or the account is hidden or did not exist at the requested time.
     fn of(
         books: &Books,
         moment: &Moment,

@@ -1,5 +1,5 @@
-//! The wire formats of the reads that ask what the rules know of customers: who has a mark, and how much
-//! of each total a customer has used.
+//! The wire formats of the reads that report what the rules know of customers: who has a mark, and
+//! how much of each total a customer has used.
 
 use rules::limits::NAME_BYTES_MAX;
 use zerocopy::little_endian::{U32, U64, U128};
@@ -137,9 +137,9 @@ pub struct TotalUsage {
     pub used: U128,
     /// The limit.
     pub most: U128,
-    /// The first moment whose transfers are in the sum.
+    /// The first time whose transfers are in the sum.
     pub since: U64,
-    /// The next moment at which transfers leave the sum.
+    /// The next time at which transfers leave the sum.
     pub until: U64,
     /// The first ledger whose transfers count. The group of that ledger keeps the sums of an owner.
     pub ledger: U32,

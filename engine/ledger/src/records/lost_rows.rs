@@ -1,4 +1,4 @@
-//! The records with which an operator learns of old rows that nobody has, and accepts their loss.
+//! The records with which an operator learns of old rows of which no copy is left, and accepts their loss.
 
 use zerocopy::little_endian::{U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -53,7 +53,7 @@ pub struct LossReport {
     pub chapter_rows: U64,
     /// The number of accepted records.
     pub accepted: U64,
-    /// The number of members that the replica cannot ask for their files.
+    /// The number of members that the replica cannot query for their files.
     pub absent_peers: U64,
     /// 1 while the replica is still searching for files, and otherwise 0.
     pub is_searching: U64,

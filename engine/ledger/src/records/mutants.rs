@@ -51,19 +51,19 @@ pub enum Mutant {
     RecordAnswersForAll,
     /// An account can be closed although an open transaction has a reservation on it.
     ClosesDespiteReservation,
-    /// A gate lets a transaction be withdrawn after it was delegated to the decider.
+    /// A home group lets a transaction be withdrawn after it was delegated to the decider.
     WithdrawsAfterDelegation,
     /// A payment that a partner region has lost is not marked as missing.
     MissingPaymentIgnored,
     /// A transfer that is repeated after an import differs from the stored one by its flags.
     ImportedFlagCompared,
-    /// A read in slices overlooks the writes between them, and so mixes several moments.
+    /// A read in slices overlooks the writes between them, and so mixes the states of several instants.
     SlicesMixMoments,
     /// A transfer may spend what an open intent needs.
     IntentTakesNothing,
     /// A transfer is judged without waiting for an intent that would pay the amount in.
     RefusedForAnIntent,
-    /// Every group that objects to a chain uses up its event's id, and not only the first.
+    /// Every group in which an event of a chain fails uses up that event's id, and not only the first.
     EveryObjectionSpends,
     /// A search of the old history skips the oldest root.
     RootSkipped,
@@ -91,7 +91,7 @@ pub enum Mutant {
     VersionResetsTotals,
     /// The post of a pending transfer is not judged by the rules.
     PostsNotJudged,
-    /// The transfers that a chain sends to other regions are not judged at home.
+    /// The transfers that a chain sends to other regions are not judged in the local region.
     OutgoingNotJudged,
     /// An answer that confirms an earlier event does not wait for the sites that the rules demand.
     RepeatsSkipSites,

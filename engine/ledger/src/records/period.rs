@@ -31,8 +31,8 @@ const _: () = assert!(size_of::<Moment>() == 32);
 
 impl Moment {
     /// The value of `reserved` that permits a result whose field `changed` is 0. The balances of an
-    /// account that has not changed since the moment then need no old history. A node of level 5 or
-    /// below leaves such a moment out of its reply.
+    /// account that has not changed since the requested time then need no old history. A node of
+    /// level 5 or below leaves such an element out of its reply.
     #[doc(hidden)]
     pub const WITHOUT_CHANGED: u64 = 1;
 }

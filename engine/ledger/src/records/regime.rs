@@ -29,7 +29,7 @@ pub(crate) const TRAIL_PAGE_BYTES: usize = 64 << 10;
 pub struct RulesState {
     /// The number of the version that is in force, or 0.
     pub in_force: U64,
-    /// The number of the newest version, or 0. It waits for its moment unless it is in force.
+    /// The number of the newest version, or 0. It waits for its activation time unless it is in force.
     pub newest: U64,
     /// The hash that the approvers of the newest version have signed.
     pub newest_hash: Hash,

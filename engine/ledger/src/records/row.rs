@@ -27,7 +27,7 @@ impl TransferRow {
     }
 }
 
-/// A group's record of a transaction that it was asked to reserve.
+/// A group's record of a transaction for which it has received a reserve request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Record {
     /// The index and the non-zero status of the event that failed, if the transaction was refused,
@@ -37,8 +37,8 @@ pub(crate) struct Record {
     pub(crate) first_group: u64,
     /// The number of the transaction's events in this group.
     pub(crate) events: u32,
-    /// The chain's fingerprint, gate, partner and number of groups from the request's `Context`.
-    /// They are zero unless the transaction has had an intent.
+    /// The chain's fingerprint, home group, partner and number of groups from the request's
+    /// `Context`. They are zero unless the transaction has had an intent.
     pub(crate) fingerprint: u64,
     pub(crate) gate: u64,
     pub(crate) partner: u64,
@@ -47,7 +47,7 @@ pub(crate) struct Record {
     /// void, it is the fingerprint of the chain's failed event, or 1 if no event is to blame.
     pub(crate) events_hash: u64,
     /// The end of the transaction's intent. It is `None` if the transaction has reservations, whose
-    /// rows tell its state.
+    /// rows show its state.
     pub(crate) ending: Option<Ending>,
 }
 

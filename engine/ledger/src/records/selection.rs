@@ -9,7 +9,7 @@ use crate::records::filter::{AccountFilter, QueryFilter, TransferFilter};
 use crate::records::period::{AccountSums, SumsFilter};
 use crate::records::transfer::Transfer;
 
-/// The fields of a filter that decide which groups are asked and how their results are merged.
+/// The fields of a filter that decide which groups are queried and how their results are merged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Selection {
     /// The ledger that the filter names; 0 for all.

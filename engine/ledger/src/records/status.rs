@@ -275,7 +275,7 @@ statuses! {
     /// The answer to one event of `set_credit_limits`. A number that `create_transfers` also uses
     /// has the corresponding meaning.
     CreditLimitStatus {
-        /// The limit is in force from this moment on.
+        /// The limit is in force from now on.
         Created = 0xFFFF_FFFF, "created";
         /// The timestamp is not 0. The ledger assigns the timestamp.
         TimestampMustBeZero = 3, "timestamp_must_be_zero";
@@ -311,7 +311,7 @@ statuses! {
     /// the corresponding meaning.
     #[non_exhaustive]
     AmendmentStatus {
-        /// The amendment is in force from this moment on.
+        /// The amendment is in force from now on.
         Created = 0xFFFF_FFFF, "created";
         /// An identical amendment exists already.
         Exists = 46, "exists";

@@ -28,14 +28,14 @@
 //!
 //! - The events may have any flags, and are stored exactly as they were sent.
 //! - If an event violates a rule, the state is still "reserved", and the answer has the event's
-//!   index and status as an *objection*. Such a transaction can only be voided.
+//!   index and status as the group's *failure*. Such a transaction can only be voided.
 //! - A transaction's record answers only for the events that it was created for. Other events under
 //!   the same number get [`NUMBER_TAKEN`].
 //! - If the result depends on another open transaction, the group answers "busy" with the status
 //!   [`HELD`].
-//! - If another cluster decides, the chain's first group in the client's region is the *gate*. The
-//!   transaction can be withdrawn there ([`WITHDRAW`]) until it is delegated to the decider
-//!   ([`DELEGATE`]), and nobody asks the decider to post before that. A decider that is down
+//! - If another cluster decides, the chain's first group in the client's region is the *home
+//!   group*. The transaction can be withdrawn there ([`WITHDRAW`]) until it is delegated to the
+//!   decider ([`DELEGATE`]), and no post is sent to the decider before that. A decider that is down
 //!   therefore blocks only the transactions that were delegated to it.
 
 use xxhash_rust::xxh3::xxh3_64;
@@ -161,8 +161,8 @@ pub struct Reserve {
 pub struct Context {
     /// A hash of all events of the chain, never 0. A request without it has no context.
     pub fingerprint: U64,
-    /// The address of the gate, which is the chain's first group in the client's region. It is 0 if
-    /// the chain stays within one cluster.
+    /// The address of the home group (`gate` in names), which is the chain's first group in the
+    /// client's region. It is 0 if the chain stays within one cluster.
     pub gate: U64,
     /// The address of one more group of the chain in another region, or 0.
     pub partner: U64,
@@ -184,7 +184,7 @@ const TICK_BITS: u32 = 25;
 const TICKS: u64 = (1 << 10) - 1;
 
 impl Context {
-    /// This group is the gate, and another cluster decides.
+    /// This group is the home group, and another cluster decides.
     pub const GATE: u16 = 1;
     /// The group is in the client's region. It refuses the request until it has reached level 5,
     /// where a group of another region would store reservations. Only such a group accepts other
@@ -202,8 +202,8 @@ impl Context {
     #[doc(hidden)]
     pub const WAITING: u16 = (TICKS as u16) << 5;
 
-    /// Returns the same facts for a chain that has waited since this timestamp, and asks for a place in
-    /// the lines of its accounts. Bits 5 to 14 of the flags have that time, coarsely and modulo 34 s.
+    /// Returns the same facts for a chain that has waited since this timestamp, and that is to join the
+    /// queues of its accounts. Bits 5 to 14 of the flags have that time, coarsely and modulo 34 s.
     #[doc(hidden)]
     #[must_use]
     pub fn waiting_since(mut self, timestamp: u64) -> Self {
@@ -211,8 +211,8 @@ impl Context {
         self
     }
 
-    /// Returns the time since which the chain has waited, if it asks for a place. Another group's clock
-    /// may be ahead of `now`.
+    /// Returns the time since which the chain has waited, if it is to join the queues. Another
+    /// group's clock may be ahead of `now`.
     pub(crate) fn waits_since(&self, now: u64) -> Option<u64> {
         let tick = (u64::from(self.flags.get() >> 5) & TICKS).checked_sub(1)?;
         let latest = (now >> TICK_BITS) + TICKS / 16;
@@ -233,8 +233,8 @@ impl Reserve {
         zerocopy::transmute!(self.reserved)
     }
 
-    /// Returns the same request, in which this many transfers for other regions follow the group's own
-    /// events. The group judges them by its rules, and an objection to one counts on from its own.
+    /// Returns the same request, in which this many transfers for other regions follow the group's own events. The
+    /// group judges them by its rules, and the index of a failed one continues after those of its own events.
     #[must_use]
     pub fn with_outgoing(mut self, outgoing: u16) -> Self {
         self.events
@@ -322,8 +322,8 @@ impl Resolve {
         self
     }
 
-    /// Returns the void with the fingerprint of the event at which the chain has failed. Several
-    /// groups may object to a chain, but only the one with this event uses up an id.
+    /// Returns the void with the fingerprint of the event at which the chain has failed. Events of
+    /// a chain may fail in several groups, but only the one with this event uses up an id.
     #[must_use]
     pub fn blaming(self, event: &Transfer) -> Self {
         self.with_fingerprint(hash_of(std::slice::from_ref(event)))
@@ -367,8 +367,8 @@ pub struct Answer {
     /// the group's consecutive events. Otherwise it is zero; but see [`Self::is_deferred`].
     pub skipped: U32,
     /// If the transaction was posted, the timestamp of the group's first event. Otherwise it is the
-    /// time of the void or of this answer. If an intent was voided for its objection `exists`, it
-    /// is the timestamp of the existing transfer or account.
+    /// time of the void or of this answer. If an intent was voided because its event failed with
+    /// `exists`, it is the timestamp of the existing transfer or account.
     pub timestamp: U64,
     /// If the state is `Reserved`, the deciding group that the reservation recorded. If it is
     /// `Posted` or `Void`, the fingerprint that the other groups need; see [`Resolve::reserved`].
@@ -457,7 +457,7 @@ pub struct OpenFilter {
     pub before: U64,
     /// The maximum number of transactions to return.
     pub limit: U32,
-    /// Either zero, or [`BY_GATE`] to list the transactions' gates.
+    /// Either zero, or [`BY_GATE`] to list the transactions' home groups.
     pub reserved: U32,
     /// The smallest transaction number to return, for paging.
     pub from: U128,
@@ -494,21 +494,21 @@ const _: () = assert!(size_of::<OpenTransaction>() == 32);
 /// The value of [`Resolve::posts`] that only returns the state and changes nothing.
 pub const TELL: u32 = 2;
 
-/// The value of [`Resolve::posts`] that makes the gate hand the outcome over to the decider. It
-/// requires level 5.
+/// The value of [`Resolve::posts`] that makes the home group hand the outcome over to the decider.
+/// It requires level 5.
 pub const DELEGATE: u32 = 3;
 
-/// The value of [`Resolve::posts`] that makes the gate void the transaction, unless it was
+/// The value of [`Resolve::posts`] that makes the home group void the transaction, unless it was
 /// delegated. It requires level 5. A group that does not know the transaction also voids it, and
 /// any other group only returns the state.
 pub const WITHDRAW: u32 = 4;
 
-/// The value of [`OpenFilter::reserved`] that lists only transactions whose gate differs from their
-/// decider. The results then have the gate in `first_group`.
+/// The value of [`OpenFilter::reserved`] that lists only transactions whose home group differs from
+/// their decider. The results then have the home group in `first_group`.
 pub const BY_GATE: u32 = 1;
 
-/// The status of a [`State::Busy`] answer if the result depends on another open transaction. From level
-/// 6 on, its `event` is the chain's position in a line that moves, counted from 1, and otherwise 0.
+/// The status of a [`State::Busy`] answer if the result depends on another open transaction. From level 6
+/// on, its `event` is the chain's position in a queue that advances, counted from 1, and otherwise 0.
 pub const HELD: u32 = 1101;
 
 /// The status of a [`State::Refused`] answer if the record under this number is for other events.

@@ -1,5 +1,5 @@
-//! The rules of a group: the version in force, the one that waits for its moment, their totals, and
-//! the end of the audit trail.
+//! The active rules of a group: the version in force, the one that waits for its activation time,
+//! their totals, and the end of the audit trail.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ impl Edition {
 pub(crate) struct Permit {
     /// It is `None` if the caller may do everything.
     restricted: Option<(Arc<Edition>, Caller)>,
-    /// The last question that was answered with yes.
+    /// The right and the ledger of the last check that passed, as a cache.
     granted: Cell<Option<(Right, u32)>>,
 }
 
@@ -118,7 +118,7 @@ pub(crate) struct Acting {
     pub(crate) memo: Memo,
     /// The explanation for the event that has just been refused, if a rule or a right was the cause.
     pub(crate) refusal: Option<Box<Refusal>>,
-    /// The ruling that a rehearsal is making.
+    /// The rule decision that a rehearsal is making.
     pub(crate) ruling: Option<Box<Ruling>>,
     /// True if the chain of that rehearsal pays another region.
     pub(crate) pays_abroad: bool,
@@ -138,7 +138,7 @@ pub(crate) struct Ruling {
     pub(crate) sums: Vec<(u32, u128)>,
     /// The transfers that the chain sends to other regions.
     pub(crate) outgoing: Vec<Facts>,
-    /// The explanation for the intent's objection, and the fingerprint of the refused event.
+    /// The explanation for the intent's failure, and the fingerprint of the refused event.
     pub(crate) refusal: Option<(Refusal, u64)>,
     /// True if the key of that refusal was unused, which only the request to reserve can tell.
     pub(crate) has_new_key: bool,
@@ -147,11 +147,12 @@ pub(crate) struct Ruling {
     pub(crate) releases: Vec<Change>,
 }
 
-/// The bit in the size of an encoded ruling which says that it is a pair of the ruling and its releases.
+/// The bit in the size of an encoded rule decision which says that it is a pair of the rule
+/// decision and its releases.
 const HAS_RELEASES: u32 = 1 << 31;
 
 impl Ruling {
-    /// Returns the ruling as a snapshot has it, and the size for its intent's head.
+    /// Returns the rule decision as a snapshot has it, and the size for its intent's head.
     pub(crate) fn encode(&self) -> (Vec<u8>, u32) {
         let (archive, flag) = match self.releases.is_empty() {
             true => (rkyv::to_bytes::<Failure>(self), 0),
@@ -169,7 +170,7 @@ impl Ruling {
         (size & !HAS_RELEASES) as usize
     }
 
-    /// Returns the ruling that [`Self::encode`] has encoded, unless it is malformed.
+    /// Returns the rule decision that [`Self::encode`] has encoded, unless it is malformed.
     pub(crate) fn decode(archive: &[u8], size: u32) -> Option<Self> {
         if size & HAS_RELEASES == 0 {
             return rkyv::from_bytes::<Self, Failure>(archive).ok();
@@ -241,7 +242,7 @@ impl Regime {
             .map_or(0, |edition| edition.policy().version)
     }
 
-    /// Returns the moment at which the waiting version comes into force.
+    /// Returns the time at which the waiting version comes into force.
     #[inline]
     pub(crate) fn next_switch(&self) -> Option<u64> {
         Some(self.waiting.as_ref()?.policy().from)

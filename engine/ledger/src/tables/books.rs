@@ -1,7 +1,6 @@
-//! The books of a group: the tables of its accounts, transfers, pending transfers and credit
-//! limits.
+//! The tables of a group: its accounts, transfers, pending transfers and credit limits.
 //!
-//! The books only store data. The rules that change them are in the modules that create accounts,
+//! The tables only store data. The rules that change them are in the modules that create accounts,
 //! create and resolve transfers, and expire them.
 
 use core::ops::{ControlFlow, Range};
@@ -65,7 +64,7 @@ impl Books {
         }
     }
 
-    /// Returns whether the history should have an origin in this cluster, and has none.
+    /// Returns whether the timeline should have an origin in this cluster, and has none.
     pub(crate) fn lacks_origin_in(&self, cluster: u64) -> bool {
         let origin = self.transfers.rows().old().origin;
         self.features.origins && origin.is_none_or(|origin| origin.cluster != cluster)
@@ -114,7 +113,7 @@ impl Books {
         next.filter(|_| !self.transactions.intents.has_imports)
     }
 
-    /// Returns the time of the next change that no client asks for.
+    /// Returns the time of the next change that happens without a request.
     pub(crate) fn next_due(&self) -> Option<u64> {
         self.next_expiry()
             .into_iter()
@@ -263,7 +262,7 @@ impl Books {
         self.rules.owner_marks.rows.thaw();
     }
 
-    /// Prepares the empty books for restoring a snapshot.
+    /// Prepares the empty tables for restoring a snapshot.
     ///
     /// # Errors
     /// Returns `Full` if the snapshot has more transfers than the limit allows.

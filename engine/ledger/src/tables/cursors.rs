@@ -35,7 +35,7 @@ pub(crate) enum Table {
     Transactions,
 }
 
-/// The way in which a cursor obtains an answer that holds at one moment.
+/// The way in which a cursor obtains an answer that holds at one instant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum View {
     /// It reads only rows that never change, and answers as of its first slice.
@@ -65,8 +65,8 @@ pub(crate) trait Cursor: Send {
     /// Shows a parked cursor an account that is about to change.
     fn account_changes(&mut self, _row: usize, _account: &AccountState) {}
 
-    /// Tells a parked cursor that a transaction is opened, or that it is closed after having been
-    /// open `since` that timestamp.
+    /// Notifies a parked cursor that a transaction is opened, or that it is closed after having
+    /// been open `since` that timestamp.
     fn transaction_changes(&mut self, _number: u128, _since: Option<u64>) {}
 }
 
@@ -80,7 +80,7 @@ impl<F: FnMut(&mut Slice<'_>) -> bool + Clone + Send + 'static> Cursor for F {
     }
 }
 
-/// A read's claim to its parked cursor.
+/// A read's handle of its parked cursor.
 pub(crate) struct Ticket(Arc<()>);
 
 /// The cursors that are parked in one table.

@@ -1,7 +1,7 @@
-//! The horizon, below which applying an entry reads only the rows that the leader has recalled.
+//! The horizon, below which applying an entry reads only the rows that the leader has prefetched.
 //!
-//! - The horizon and the recalled rows change no reply, timestamp or digest.
-//! - Recalled rows are true for ever, so they may stay until the next recall replaces them.
+//! - The horizon and the prefetched rows change no reply, timestamp or digest.
+//! - Prefetched rows never become stale, so they may stay until the next prefetch replaces them.
 //! - Reads see the old history itself, through [`Reader`].
 
 use core::cell::Cell;
@@ -25,10 +25,10 @@ pub const MOVE_HORIZON: u8 = 226;
 /// of rows.
 pub const RECALL: u8 = 227;
 
-/// The operation of an entry that gives the history its origin. Its payload is the cluster's number.
+/// The operation of an entry that gives the timeline its origin. Its payload is the cluster's number.
 pub(crate) const SET_ORIGIN: u8 = 237;
 
-/// The cluster in which a history began, and the time of the entry that recorded this. A restored
+/// The cluster in which a timeline began, and the time of the entry that recorded this. A restored
 /// cluster has another number, and so gets an origin of its own.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
@@ -61,7 +61,7 @@ pub(crate) struct Horizon {
     pub(crate) seal: U128,
 }
 
-/// A row from below the horizon, as a recall entry and a snapshot hold it.
+/// A row from below the horizon, as a prefetch entry and a snapshot hold it.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct Recalled {
@@ -82,7 +82,7 @@ pub(crate) struct OldRows {
     pub(crate) losses: Arc<Losses>,
     recalled: BTreeMap<usize, Recalled>,
     ids: BTreeMap<u128, usize>,
-    /// The timestamps of the recalled transfers.
+    /// The timestamps of the prefetched transfers.
     timestamps: BTreeMap<u64, usize>,
     pub(crate) reader: Reader,
     /// True while a read runs, and false while an entry is applied.

@@ -1,7 +1,7 @@
 //! The table of intents, which are this group's parts of open transactions from level 5 on.
 //!
 //! An intent holds events that were validated but not executed. It changes no balance and adds no
-//! row, so no read sees it. It keeps its events executable by holding their ids and by *claims* on
+//! row, so no read sees it. It keeps its events executable by holding their ids and by *escrows* on
 //! their accounts, which other writes must respect ([`crate::execute::escrow`]).
 
 use zerocopy::little_endian::{U32, U64, U128};
@@ -16,7 +16,7 @@ use crate::records::transfer::Transfer;
 use crate::tables::active_rules::Ruling;
 
 /// The facts about an intent. A snapshot stores them as they are, followed by the intent's events
-/// and its ruling.
+/// and its rule decision.
 #[derive(Clone, Copy, Debug, Default, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct IntentHead {
@@ -30,12 +30,12 @@ pub(crate) struct IntentHead {
     pub(crate) events: U32,
     /// The hash of those events.
     pub(crate) events_hash: U64,
-    /// The number of events that the intent holds. If it objects, it holds only the failed event,
-    /// and only if that failure would use up the id.
+    /// The number of events that the intent holds. If an event has failed, it holds only the failed
+    /// event, and only if that failure would use up the id.
     pub(crate) held: U32,
     /// The index and the status of the first event that violates a rule, or zeros.
     pub(crate) objection: [U32; 2],
-    /// The timestamp of the existing transfer or account, if the objection is `exists`.
+    /// The timestamp of the existing transfer or account, if that status is `exists`.
     pub(crate) existing: U64,
     /// A [`Decision`] that waits to be applied, as a number, or 0.
     pub(crate) decision: U32,
@@ -43,7 +43,7 @@ pub(crate) struct IntentHead {
     pub(crate) reason: [U32; 2],
     /// The fingerprint of that event, or 0.
     pub(crate) culprit: U64,
-    /// The size that [`Ruling::encode`] gives for the intent's ruling in a snapshot, or 0 if it has none.
+    /// The size that [`Ruling::encode`] gives for the intent's rule decision in a snapshot, or 0 if it has none.
     pub(crate) ruling_bytes: U32,
     pub(crate) reserved: [u8; 12],
 }
@@ -56,7 +56,7 @@ const _: () = assert!(size_of::<IntentHead>() == size_of::<Transfer>());
 pub(crate) enum Decision {
     Post = 1,
     Void = 2,
-    /// The chain has failed at this intent's objection, which uses up the failed event's id.
+    /// The chain has failed at this intent's first failed event, which uses up the failed event's id.
     VoidAndSpend = 3,
 }
 
@@ -86,7 +86,7 @@ impl IntentHead {
     }
 }
 
-/// The effects that open intents may have on one account.
+/// The escrow on one account: the effects that open intents may have on it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Claim {
     /// The number of intents that name the account.

@@ -23,8 +23,8 @@ pub(crate) struct OpenTransactions {
     counts: BTreeMap<u32, u64>,
     /// The number of open reservations that debit or credit an account, keyed by account id.
     accounts: BTreeMap<u128, u64>,
-    /// The transactions for which this group is the gate, and which it has not yet delegated to
-    /// their decider.
+    /// The transactions for which this group is the home group, and which it has not yet delegated
+    /// to their decider.
     pub(crate) undelegated: BTreeSet<u128>,
     /// The reads in progress that must learn of each change to `since`.
     pub(crate) parked: Parked,
@@ -137,7 +137,7 @@ impl OpenTransactions {
         intent
     }
 
-    /// Tells the waiters on an open intent's accounts that it ends, or is still being worked on.
+    /// Notifies the waiters on an open intent's accounts that it ends, or is still being worked on.
     pub(crate) fn note_progress(&mut self, number: u128, now: u64) {
         if self.waiters.is_empty() {
             return;
@@ -146,7 +146,7 @@ impl OpenTransactions {
             return;
         };
         let accounts = intent.claims.iter().map(|(account, _)| *account);
-        // A stuck payment has kept all waiters from barring others, whenever it was opened.
+        // While a payment was stuck, no waiter blocked other chains. Its end therefore counts for all of them.
         let opened_at = if is_stuck(intent, now) {
             0
         } else {
@@ -157,7 +157,7 @@ impl OpenTransactions {
         }
     }
 
-    /// Returns whether a payment between regions has held this account for longer than a living region needs.
+    /// Returns whether a payment between regions has held this account for longer than a healthy region needs.
     pub(crate) fn has_stuck_payment(&self, account: u128, now: u64) -> bool {
         let old = self
             .since

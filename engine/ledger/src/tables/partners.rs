@@ -2,14 +2,14 @@
 //! groups in other regions.
 //!
 //! A partner remembers every transaction that it took part in, unless it was restored from a backup
-//! or formatted again. To detect that, each node asks the partners about these payments
+//! or formatted again. To detect that, each node queries the partners about these payments
 //! (`transaction::history_check`), and marks a payment as missing if the partner no longer has it.
 //!
 //! - No payment can stand for another, because the two regions work on payments in different
 //!   orders, and a retry can repeat a payment after the restore. The table therefore keeps all
 //!   payments of the last 256 tenths of a second that had any.
-//! - If these are too many, the busiest period gives one up. A burst of payments after a restore
-//!   thus displaces its own payments, and not the lost ones.
+//! - If these are too many, the busiest period drops one. A burst of payments after a restore thus
+//!   displaces its own payments, and not the lost ones.
 //! - A missing payment stays in the table until an operator dismisses it.
 //! - The table is replicated state from level 5 on, and snapshots contain it.
 
@@ -55,18 +55,18 @@ pub struct PartnerPayment {
     pub partner: U64,
     /// The timestamp at which this group posted the payment.
     pub timestamp: U64,
-    /// The payment's mark: 0, [`PartnerPayment::MISSING`] or [`PartnerPayment::DISMISSED`].
+    /// The payment's status: 0, [`PartnerPayment::MISSING`] or [`PartnerPayment::DISMISSED`].
     pub mark: U64,
 }
 
 impl PartnerPayment {
-    /// The mark of a payment that the partner no longer has.
+    /// The status of a payment that the partner no longer has.
     pub const MISSING: u64 = 1;
-    /// The mark that makes the group forget all payments with this partner so far. It occurs only
+    /// The status that makes the group forget all payments with this partner so far. It occurs only
     /// in requests.
     pub const DISMISSED: u64 = 2;
 
-    /// Returns the same payment with this mark.
+    /// Returns the same payment with this status.
     #[must_use]
     pub fn marked(mut self, mark: u64) -> Self {
         self.mark = mark.into();

@@ -500,7 +500,7 @@ impl Totals {
         })
     }
 
-    /// Restores the next row of a table. Returns `None` if there is no such table, or the row is out of place.
+    /// Restores the next row of a table. Returns `None` if there is no such table, or the row is out of order.
     pub(crate) fn restore_sum(&mut self, serial: u32, element: &[u8]) -> Option<()> {
         let place = self.place(serial)?;
         let table = &mut self.tables[place];

@@ -210,8 +210,8 @@ impl TransferTable {
         })
     }
 
-    /// Returns the row of a transfer id or a spent id. An entry that is being applied finds a row
-    /// below the horizon only if it was recalled, whether or not this replica still has it mapped.
+    /// Returns the row of a transfer id or a spent id. An entry that is being applied finds a row below
+    /// the horizon only if it was prefetched, whether or not this replica still has it mapped.
     #[inline]
     fn find_row(&self, id: u128, hash: u64, sifted: Sifted) -> Option<TransferRow> {
         let (found, old) = (self.find_above(id, hash, sifted), self.rows.old());
@@ -308,7 +308,7 @@ impl TransferTable {
         sieve
     }
 
-    /// Prefetches the place of an out-of-order id in the hash index.
+    /// Prefetches the bucket of an out-of-order id in the hash index.
     pub(crate) fn prefetch_bucket(&self, id: u128) {
         self.strays.prefetch(self.hasher.hash(id));
     }

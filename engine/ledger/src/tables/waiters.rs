@@ -1,40 +1,40 @@
-//! The lines in which events wait for accounts, from level 6 on.
+//! The queues in which events wait for accounts, from level 6 on.
 //!
 //! An event that depends on open intents could wait for ever if new intents kept arriving. It
-//! therefore gets a place in the line of its account, and no younger chain gets an intent there.
+//! therefore joins the queue of its account, and no younger chain gets an intent there.
 //!
-//! - The lines are ordered by the time at which the events began to wait. A chain states that time
-//!   itself, so that all its groups agree on the order and two chains cannot bar each other. Ids break ties.
-//! - A waiter bars others only while the account's intents keep ending. If one is stuck, as behind a
-//!   dead region, the chains that do not depend on it go on, and the waiter bars them again when it ends.
-//! - A plain payment between regions that only stands behind others is *passive*, and bars no other plain
-//!   chain. Such payments would otherwise get their turns one by one, each after a round trip.
-//! - Only intents are barred, because other writes end at once.
-//! - A payment from another region that has not waited yet passes those that have waited for less than a
-//!   second, because it holds its payer's money, and each new try costs a round trip. Once it has waited,
-//!   it stands in line like any other chain.
+//! - The queues are ordered by the time at which the events began to wait. A chain states that time itself, so
+//!   that all its groups agree on the order and two chains cannot block each other. Ids break ties.
+//! - A waiter blocks others only while the account's intents keep ending. If one is stuck, as behind a dead
+//!   region, the chains that do not depend on it go on, and the waiter blocks them again when it ends.
+//! - A plain payment between regions that only stands behind others is *passive*, and blocks no other
+//!   plain chain. Such payments would otherwise get their turns one by one, each after a round trip.
+//! - Only intents are blocked, because other writes end at once.
+//! - A payment from another region that has not waited yet passes those that have waited for less
+//!   than a second, because it holds its payer's money, and each new try costs a round trip. Once
+//!   it has waited, it is queued like any other chain.
 
 use core::ops::Range;
 
 use zerocopy::little_endian::{U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// The nanoseconds for which a waiter keeps its place without asking again, and for which it bars
-/// others although no intent ends. A payment between continents needs less.
+/// The nanoseconds for which a waiter stays queued without retrying, and for which it blocks others
+/// although no intent ends. A payment between continents needs less.
 pub(crate) const TURN_NS: u64 = 1_000_000_000;
 
-/// The number of waiters that a group keeps. Further events wait without a place.
+/// The number of waiters that a group keeps. Further events wait without being queued.
 pub(crate) const WAITERS_MAX: usize = 4_096;
 
-/// The account of the line for events that need the whole group. No account has this id.
+/// The account of the queue for events that need the whole group. No account has this id.
 pub(crate) const WHOLE_GROUP: u128 = 0;
 
-/// Returns the id under which a chain stands in line. All its attempts and coordinators share that place.
+/// Returns the id under which a chain is queued. All its attempts and coordinators share that entry.
 pub(crate) const fn chain_id(fingerprint: u64) -> u128 {
     u128::MAX << 64 | fingerprint as u128
 }
 
-/// A place in the line of an account. A snapshot stores it as it is.
+/// An entry in the queue of an account. A snapshot stores it as it is.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct Waiter {
@@ -44,7 +44,7 @@ pub(crate) struct Waiter {
     id: U128,
     asked_at: U64,
     bars_until: U64,
-    /// 1 if it bars no plain chain, and otherwise 0.
+    /// 1 if it blocks no plain chain, and otherwise 0.
     is_passive: U64,
 }
 
@@ -87,13 +87,13 @@ impl Waiters {
         start..start + self.0[start..].partition_point(|one| one.account == account)
     }
 
-    /// Returns the index of an id's place in a line, unless it has been absent for too long.
+    /// Returns the index of an id's entry in a queue, unless it has been absent for too long.
     fn place_of(&self, account: u128, id: u128, now: u64) -> Option<usize> {
         (self.line(account)).find(|at| self.0[*at].id == id && self.0[*at].is_present(now))
     }
 
-    /// Returns the number of older waiters that currently block this chain. The chain's age is counted from
-    /// `since`, or from its place in the line if that is older.
+    /// Returns the number of older waiters that currently block this chain. The chain's age is
+    /// counted from `since`, or from its entry in the queue if that is older.
     pub(crate) fn ahead(
         &self,
         account: u128,
@@ -111,7 +111,7 @@ impl Waiters {
             .count()
     }
 
-    /// Gives an event or a chain its place, or renews that. Returns whether it bars others.
+    /// Queues an event or a chain, or renews its entry. Returns whether it blocks others.
     pub(crate) fn add(
         &mut self,
         account: u128,
@@ -161,7 +161,7 @@ impl Waiters {
         }
     }
 
-    /// Lets a chain that has got its intent keep its places, because another group may still hold it.
+    /// Lets a chain that has got its intent keep its entries, because another group may still hold it.
     pub(crate) fn keep_chain(&mut self, id: u128, now: u64) {
         for waiter in self.0.iter_mut().filter(|one| one.id == id) {
             waiter.asked_at.set(now);
@@ -169,12 +169,12 @@ impl Waiters {
         }
     }
 
-    /// Removes an event or a chain from all lines.
+    /// Removes an event or a chain from all queues.
     pub(crate) fn remove(&mut self, id: u128) {
         self.0.retain(|one| one.id != id);
     }
 
-    /// Removes the places of these events, which have been executed.
+    /// Removes the entries of these events, which have been executed.
     pub(crate) fn remove_writes(&mut self, ids: impl Iterator<Item = u128>, now: u64) {
         self.forget_absent(now);
         let mut waiting = Vec::from_iter(self.0.iter().map(|one| one.id.get()));

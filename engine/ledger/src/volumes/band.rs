@@ -18,7 +18,7 @@ const WIDTH_MAX: u128 = 1 << 116;
 pub(super) fn find(early: &[u128], late: &[u128], floor: u128) -> IdRange {
     let early = early.iter().map(|id| (*id, false));
     let mut all = Vec::from_iter(early.chain(late.iter().map(|id| (*id, true))));
-    // A stream that rises shows as many early ids in a row, which many late ones follow.
+    // In the sorted samples, increasing ids appear as a long run of early ids, followed by a long run of late ones.
     let least = (all.len() / 16).max(8);
     all.retain(|(id, _)| *id > floor);
     all.sort_unstable();

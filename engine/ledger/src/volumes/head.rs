@@ -60,7 +60,7 @@ impl IdRange {
 pub(super) struct Summary {
     /// The checksum of the last chapter's footer, which covers the whole history up to there.
     pub(super) seal: U128,
-    /// The seal of the volume before this one, or 0 in the first.
+    /// The seal (the checksum above) of the volume before this one, or 0 in the first.
     pub(super) previous: U128,
     /// The seed with which ids are hashed, so that no client can choose ids that collide.
     pub(super) seed: U64,

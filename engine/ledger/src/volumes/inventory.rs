@@ -1,5 +1,5 @@
 //! The facts with which the files of a group's old history are listed and verified in a store,
-//! without a running keeper.
+//! without running volume maintenance.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ pub const LINK_BYTES: usize = FOOTER_BYTES;
 /// The most top-tier indexes that a group is assumed to have written before level 2.
 const WHOLE_INDEXES_MAX: u64 = 1 << 10;
 
-/// A chapter's place in the chain of checksums that covers a group's history.
+/// A chapter's link in the chain of checksums that covers a group's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Link {

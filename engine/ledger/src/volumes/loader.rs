@@ -1,11 +1,11 @@
 //! Brings the pages that readers have missed into the cache.
 //!
-//! - Each page is asked of the disk, the stores and the peers in turn, until a copy passes its check.
-//! - Reads from the disk never queue behind those from elsewhere, so a store that is away delays
+//! - Each page is requested from the disk, the stores and the peers in turn, until a copy passes its check.
+//! - Reads from the disk never queue behind those from elsewhere, so an unreachable store delays
 //!   only the readers that need it.
-//! - The pages that a write needs are asked of the disk at once. Those of reads follow a few at a
-//!   time, so that neither a write nor the log queues behind them, and no turn verifies many.
-//! - A page that nobody has is not asked for again for a moment, and its readers are refused.
+//! - The pages that a write needs are requested from the disk at once. Those of reads follow a few
+//!   at a time, so that neither a write nor the log queues behind them, and no turn verifies many.
+//! - A page that no source has is not requested again for a short time, and its readers are refused.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -30,10 +30,10 @@ const PATIENCE_NS: u64 = 5_000_000_000;
 /// needs may have to come from there. It ends before a client repeats its request.
 const DISK_PATIENCE_NS: u64 = 1_000_000_000;
 
-/// The nanoseconds for which a page that nobody has is not asked for again.
+/// The nanoseconds for which a page that no source has is not requested again.
 const REST_NS: u64 = 200_000_000;
 
-/// Returns the places that may have a file, in the order in which they are asked.
+/// Returns the sources that may have a file, in the order in which they are tried.
 pub(super) fn sources(conditions: &Conditions) -> impl Iterator<Item = Source> + use<> {
     let stores = [
         Some(Source::Disk),
@@ -86,12 +86,12 @@ impl Missed {
 #[derive(Default)]
 pub(super) struct Loader {
     loads: BTreeMap<Part, Load>,
-    /// The parts that have not been asked of the disk yet, for writes and for reads.
+    /// The parts that have not been requested from the disk yet, for writes and for reads.
     urgent: Vec<Part>,
     local: VecDeque<Part>,
     remote: VecDeque<Part>,
     failed: VecDeque<Part>,
-    /// The part and the source of each order in flight, by token.
+    /// The part and the source of each request in flight, by token.
     asked: BTreeMap<u64, (Part, Source)>,
     remote_asked: usize,
     /// A volume of which the disk has failed to provide a page.
@@ -143,7 +143,7 @@ impl Loader {
         }
     }
 
-    /// Gives the orders that are due to `order`, which returns their tokens.
+    /// Passes the requests that are due to `order`, which returns their tokens.
     pub(super) fn advance(
         &mut self,
         conditions: &Conditions,
@@ -188,7 +188,7 @@ impl Loader {
         self.asked.contains_key(&token)
     }
 
-    /// Takes the answer to one of its orders, and puts intact pages into the cache.
+    /// Takes the answer to one of its requests, and puts intact pages into the cache.
     pub(super) fn answer(&mut self, token: u64, answer: FileAnswer, owner: u64, cache: &mut Cache) {
         let Some((part, source)) = self.asked.remove(&token) else {
             return;

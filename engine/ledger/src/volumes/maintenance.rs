@@ -1,4 +1,4 @@
-//! The keeper, which does a replica's background work on its volumes.
+//! Volume maintenance, which is a replica's background work on its volumes.
 //!
 //! | task | what it does |
 //! |---|---|
@@ -12,7 +12,7 @@
 //!
 //! Nothing here is replicated state. A replica learns from the store itself what the store has, and
 //! reads each file from there before it drops it. It reads through its volumes only as far as their
-//! seals are those of its own history.
+//! *seals*, the checksums of their last chapters, are those of its own timeline.
 
 mod building;
 mod disk;
@@ -50,7 +50,7 @@ const RETRY_NS: u64 = 1_000_000_000;
 /// The end of a volume of height 1, as the number of volumes up to there, and its true seal.
 pub(crate) type Seal = (u64, u128);
 
-/// The facts about its ledger that the keeper needs.
+/// The facts about its ledger that volume maintenance needs.
 #[derive(Default)]
 struct View {
     shape: Option<Shape>,
@@ -89,7 +89,7 @@ struct State {
     filter: Option<Shared<IdFilter>>,
     /// The number of volumes of height 1 that the roots are known to describe truly.
     trusted: u64,
-    /// The number of times that the disk turned out to have volumes of another history.
+    /// The number of times that the disk turned out to have volumes of another timeline.
     resets: u64,
     /// The number under which the cache knows this group's files.
     owner: u64,
@@ -168,7 +168,7 @@ impl State {
 enum Restart {
     /// The replica has taken over volumes that another one has made, or a loss was accepted.
     NewRoots,
-    /// Some volume belongs to another history, or the progress names one that nobody has. An
+    /// Some volume belongs to another timeline, or the progress names one that no source has. An
     /// interrupted restore to a later time leaves both behind.
     Foreign,
 }
@@ -257,7 +257,7 @@ impl Tasks {
     }
 }
 
-/// The keeper of one group's volumes.
+/// Volume maintenance of one group's volumes.
 pub(crate) struct Keeper {
     tasks: Tasks,
     running: Procedure<'static, Infallible>,
@@ -279,7 +279,7 @@ impl Keeper {
         }
     }
 
-    /// Runs the tasks and the reader's loads as far as they get, and appends their orders.
+    /// Runs the tasks and the reader's loads as far as they get, and appends their requests.
     pub(crate) fn advance(
         &mut self,
         chapters: &ChapterSet,
@@ -304,7 +304,7 @@ impl Keeper {
         orders.extend(requests.map(|(token, (file, order))| (token, file, order)));
     }
 
-    /// Exchanges the news between the ledger and the tasks, and returns the version of their state.
+    /// Exchanges updates between the ledger and the tasks, and returns the version of their state.
     fn show(
         &mut self,
         chapters: &ChapterSet,
@@ -393,7 +393,7 @@ impl Keeper {
         report.lost_file = state.flaws.lost_file().or(state.lost_file);
         report.rows_lost = state.flaws.losses().chapters() << reader.row_bits;
         report.files_unrepaired = state.flaws.unrepaired();
-        // Until the progress has been read, any row below the horizon may be away.
+        // Until the progress has been read, any row below the horizon may be missing from the disk.
         report.is_unconfirmed =
             state.is_unconfirmed() || state.progress.is_none() && report.horizon > 0;
         report.is_late = view.attached > progress.built[1] + 4;

@@ -1,7 +1,7 @@
 //! The pages in which the files of volumes are read, and the checks that prove them intact.
 //!
-//! A table's page ends with its own checksum, which also covers its place and its volume's seal. A
-//! chapter has no room for that, so the checksums of its pages are in its volume's head.
+//! A table's page ends with its own checksum, which also covers its position and its volume's seal.
+//! A chapter has no room for that, so the checksums of its pages are in its volume's head.
 
 use std::sync::Arc;
 

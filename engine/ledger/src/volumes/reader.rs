@@ -1,6 +1,6 @@
 //! Searches the volumes for an id, a field's value or a time.
 //!
-//! A reader never waits. If it misses a page, it asks for it, notes that in [`Missed`] and goes on
+//! A reader never waits. If it misses a page, it requests it, notes that in [`Missed`] and goes on
 //! as if the page were empty, which reveals further pages that can be loaded in parallel. The
 //! caller must discard everything that it has learnt since the first miss.
 //!
@@ -28,7 +28,7 @@ pub(crate) use crate::volumes::old_chapter::OldChapter;
 use crate::volumes::pages::{Check, Page};
 use crate::volumes::table::{self, SLOTS};
 
-/// The number of parts after which one run of a reader asks for no more.
+/// The number of parts after which one run of a reader requests no more.
 const MISSES_MAX: usize = 256;
 
 /// The bytes that a cache must have for each such part. Otherwise the parts that a reader needs later
@@ -50,7 +50,7 @@ pub(crate) struct Reader {
     /// The number of chapters that the roots are known to describe truly.
     pub(super) trusted: u64,
     pub(super) now: u64,
-    /// The first time that the reader was told, before which nobody counts as waiting.
+    /// The first clock reading that the reader has received. No wait counts from before it.
     pub(super) began: Option<u64>,
     pub(super) loader: RefCell<Loader>,
     missed: RefCell<Missed>,

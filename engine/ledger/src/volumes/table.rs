@@ -54,7 +54,7 @@ pub(super) fn ending_key(pending_id: u128, seed: u64) -> u64 {
     id_key(pending_id, seed)
 }
 
-/// The size of a table, from which the place of every key follows.
+/// The size of a table, from which the position of every key follows.
 #[derive(
     Clone,
     Copy,
@@ -129,7 +129,7 @@ pub(super) fn last_key(page: &[u8]) -> u64 {
     slot(page, SLOTS - 1).0
 }
 
-/// Returns the children that have the key, or `None` if its place is on a later page. The search
+/// Returns the children that have the key, or `None` if its slot is on a later page. The search
 /// begins at the slot `first`.
 #[inline]
 pub(super) fn search(page: &Page, first: usize, key: u64) -> Option<u8> {

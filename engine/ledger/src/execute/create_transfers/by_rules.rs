@@ -77,8 +77,8 @@ impl TransferCreation<'_> {
         facts
     }
 
-    /// Ends a transfer of which something is kept. It gathers the facts again, so that those of all
-    /// other transfers never have to be written to memory.
+    /// Finishes a transfer whose verdict must be remembered. It gathers the facts again, so that
+    /// those of all other transfers never have to be written to memory.
     #[inline(never)]
     fn note_and_carry_out(
         &mut self,
@@ -144,8 +144,8 @@ impl TransferCreation<'_> {
         Ok(resolution.timestamp)
     }
 
-    /// Returns whether a refused event keeps its id. If it is imported, the command's later events fail
-    /// too, because their timestamps would leave no place for it.
+    /// Returns whether a refused event keeps its id. If it is imported, the command's later events
+    /// fail too, because a retry's timestamp could not come before theirs.
     #[inline(never)]
     pub(super) fn keeps_id(&mut self, event: &Transfer) -> bool {
         let acting = self.books.rules.acting.as_ref();

@@ -18,7 +18,7 @@ use crate::volumes::names::{self, CHILD_BITS, CHILDREN, HEIGHTS, Table, Volume};
 use crate::volumes::pages::{Check, PAGE_BYTES};
 use crate::volumes::table::{self, Layout, SLOTS};
 
-/// The nanoseconds for which a start waits for the log to tell it again of an accepted loss.
+/// The nanoseconds for which a start waits for the log to replay an accepted loss.
 const REPLAY_NS: u64 = 30_000_000_000;
 
 impl State {
@@ -33,13 +33,13 @@ impl State {
     }
 }
 
-/// Returns whether each of these volumes follows the one before it in the same history.
+/// Returns whether each of these volumes follows the one before it in the same timeline.
 fn are_consecutive<'a>(summaries: impl Iterator<Item = &'a Summary>) -> bool {
     summaries.is_sorted_by(|one, next| next.previous == one.seal)
 }
 
 impl Tasks {
-    /// Reads the heads of the roots, and checks that they and the gaps are of one history.
+    /// Reads the heads of the roots, and checks that they and the gaps are of one timeline.
     pub(super) async fn read_roots(&self) -> Result<(), Restart> {
         let (known, now) =
             self.look(|state| (state.progress().lost_chapters, state.conditions.now));
@@ -85,7 +85,7 @@ impl Tasks {
         Err(Restart::NewRoots)
     }
 
-    /// Extends the trust in the roots as far as the ledger can vouch for a seal.
+    /// Marks the roots as verified, up to the newest seal that the ledger can confirm.
     pub(super) async fn verify_seals(&self) -> Result<Infallible, Restart> {
         loop {
             let is_new =
@@ -149,7 +149,7 @@ impl Tasks {
         }
     }
 
-    /// Returns whether a source has the head of a volume, or those of its remains.
+    /// Returns whether a source has the head of a volume, or, if it has a gap, the heads of its intact parts.
     async fn has_heads(&self, source: Source, volume: Volume) -> bool {
         for remains in self.look(|state| state.losses.remains_of(volume)) {
             if self.head_from(source, remains, None).await.is_err() {
@@ -324,7 +324,8 @@ impl Tasks {
         }
     }
 
-    /// Frees the cached ids of a volume's children, which only ids that exist lead to from now on.
+    /// Frees the cached ids of a volume's children, because the parent's table directs only
+    /// searches for existing ids to them.
     async fn forget_ids(&self, volume: Volume, children: &[Summary]) {
         for (at, child) in children.iter().enumerate() {
             for piece in 0..child.layout(Table::Ids).pieces() {
@@ -488,7 +489,7 @@ impl Tasks {
         };
         let previous = match neighbour {
             Ok(head) => head.map(|head| head.summary),
-            // While the roots are being read, they cannot tell what the neighbour was.
+            // While the roots are being read, they cannot supply the summary of the previous volume.
             Err(lack) => self.summary_before(volume).await.map_err(|_| lack)?,
         };
         let made = self.make_first(volume, previous).await?;

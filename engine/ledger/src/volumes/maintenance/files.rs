@@ -1,4 +1,4 @@
-//! Reads the files of volumes for the keeper's tasks, from whichever source has an intact copy.
+//! Reads the files of volumes for the maintenance tasks, from whichever source has an intact copy.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ pub(super) const FILES_AT_ONCE: usize = 10;
 /// The reason why a step could not be done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lack {
-    /// The sources that were asked have no intact copy of this file.
+    /// The sources that were tried have no intact copy of this file.
     Lost(u64),
     /// A source did not answer, or a file could not be written.
     Failed,
@@ -121,8 +121,8 @@ impl Tasks {
         so_far.or(own)
     }
 
-    /// Returns the sources in the order in which they are asked. A disk that had volumes of another
-    /// history comes last.
+    /// Returns the sources in the order in which they are tried. A disk that had volumes of another
+    /// timeline comes last.
     pub(super) fn sources(&self) -> Vec<Source> {
         self.look(|state| {
             let mut sources = Vec::from_iter(loader::sources(&state.conditions));
@@ -275,7 +275,7 @@ impl Tasks {
         Ok(Some(parent.children[sibling]))
     }
 
-    /// Reports a file that nobody has, and waits until the step that failed may be repeated.
+    /// Reports a file that no source has, and waits until the step that failed may be repeated.
     pub(super) async fn recover(&self, lack: Lack) {
         if let Lack::Lost(file) = lack {
             self.change(|state| {

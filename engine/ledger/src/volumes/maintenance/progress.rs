@@ -74,7 +74,7 @@ impl Progress {
             .iter_mut()
             .chain(&mut self.filled)
             .chain([&mut self.built]);
-        // No volume has the height 0, so the first two of those places hold other numbers.
+        // No volume has the height 0, so the first two of those slots hold other numbers.
         let mut guests = [&mut self.store_scrub, &mut self.lost_chapters].into_iter();
         let counts = counts.flat_map(move |[unused, counts @ ..]| {
             core::iter::once(guests.next().unwrap_or(unused)).chain(counts)
@@ -123,8 +123,8 @@ impl Tasks {
         self.change(|state| (state.progress, state.evicted_unsaved) = (Some(progress), evicted));
     }
 
-    /// Returns the end of the volumes from which chapters have left although the progress does not
-    /// say so, or 0. Volumes leave in order, so these directly follow those that it counts as away.
+    /// Returns the end of the volumes from which chapters have left although the progress does not say
+    /// so, or 0. Volumes leave in order, so these directly follow those that it counts as evicted.
     async fn find_unsaved_evictions(&self, progress: &Progress) -> u64 {
         let (kept, mut end) = (progress.kept(Part::Rows, 1), 0);
         let is_fetched = kept.end >= progress.adopted;

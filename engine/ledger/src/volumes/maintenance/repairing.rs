@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Followers repair too. That needs no leader's survey, because only volumes are repaired whose
-//! seals the store has shown to be this history's, and because every replica has the same files.
+//! seals the store has shown to be this timeline's, and because every replica has the same files.
 
 use core::convert::Infallible;
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ const FLAWS_MAX: usize = 1_024;
 /// The longest time in nanoseconds between two examinations of a flaw.
 const PAUSE_NS_MAX: u64 = 30_000_000_000;
 
-/// The nanoseconds for which an operator is told of losses without another examination.
+/// The nanoseconds for which losses are reported to an operator without another examination.
 const FRESH_NS: u64 = 2_000_000_000;
 
 /// The result of the last examination of a file.
@@ -39,8 +39,8 @@ enum Finding {
     Unreachable,
     /// The store lacks the file and did not take it.
     Unrepaired,
-    /// Nobody has this file, which is the examined one or one that is needed to make it again. The
-    /// record is `None` for the table of an upper volume, whose rows belong to a lower one.
+    /// No source has this file, which is the examined one or one that is needed to make it again.
+    /// The record is `None` for the table of an upper volume, whose rows belong to a lower one.
     Lost(u64, Option<LostRows>),
 }
 
@@ -107,7 +107,7 @@ impl Flaws {
         &self.losses
     }
 
-    /// Returns the lowest number of a file that nobody has, which is a chapter if one is lost.
+    /// Returns the lowest number of a file that no source has, which is a chapter if one is lost.
     pub(super) fn lost_file(&self) -> Option<u64> {
         let lost = self.files.values().filter_map(|flaw| match flaw.finding {
             Finding::Lost(file, _) => Some(file),
@@ -152,7 +152,7 @@ impl Flaws {
                     Finding::Lost(_, record) => record,
                     _ => None,
                 }));
-            // A larger loss takes the place of those within it.
+            // A larger loss replaces those within it.
             records.sort_by_key(|record| core::cmp::Reverse(record.end.get() - record.first.get()));
             self.losses = Losses::default();
             records

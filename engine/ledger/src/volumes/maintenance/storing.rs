@@ -33,8 +33,8 @@ impl State {
 }
 
 impl Tasks {
-    /// Asks the store for the volumes that it is not known to have. A leader does so only when it
-    /// begins to upload.
+    /// Queries the store for the volumes that it is not known to have. A leader does so only when
+    /// it begins to upload.
     pub(super) async fn survey_store(&self) -> Result<Infallible, Restart> {
         let mut has_uploaded = false;
         loop {
@@ -68,11 +68,12 @@ impl Tasks {
         Ok(found)
     }
 
-    /// Returns whether the store has this history's head of a volume, or those of its remains.
+    /// Returns whether the store has this timeline's head of a volume, or, if it has a gap, the
+    /// heads of its intact parts.
     async fn has_store_heads(&self, volume: Volume) -> Result<bool, Lack> {
         for remains in self.look(|state| state.losses.remains_of(volume)) {
             let seal = match self.own_head(remains).await {
-                // The store would be one of the sources.
+                // The store is not compared with a head that might itself have been read from the store.
                 Err(Lack::Lost(_)) => return Ok(false),
                 head => head?.summary.seal.get(),
             };
@@ -133,7 +134,7 @@ impl Tasks {
         self.store(file, pieces?).await
     }
 
-    /// Returns a whole verified file of a volume. A table that nobody has is made again.
+    /// Returns a whole verified file of a volume. A table that no source has is made again.
     pub(super) async fn load_or_rebuild(
         &self,
         volume: Volume,
