@@ -46,7 +46,7 @@ pub(crate) fn span_of_leap(name: &str) -> Option<Range<u64>> {
     (!span.is_empty() && leap(&span) == name).then_some(span)
 }
 
-/// The position of a stored snapshot in its group's log, which the stored snapshot's name contains.
+/// The position of a stored snapshot in its group's log, which its name contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct StateName {

@@ -3,9 +3,9 @@
 //! An object is removed only for one of two reasons, and each removal is safe on its own. So a
 //! crash at any step does no harm, and neither does a second leader with an older view.
 //!
-//! - **Thinning.** An older stored snapshot with unbroken log stands in for a stored snapshot, and
-//!   a later restore point with unbroken log for a restore point. Substitutes always lie in the
-//!   same direction, so two leaders cannot each remove the object on which the other relies.
+//! - **Thinning.** If the log between them is unbroken, an older stored snapshot can replace a
+//!   newer one, and a later restore point an earlier one. Substitutes always lie in the same
+//!   direction, so two leaders cannot each remove the object on which the other relies.
 //! - **Expiry.** The *horizon* is the start of the kept period, or the newest restore point if that
 //!   is older. Restore points before it are removed, and so are the stored snapshots and the log
 //!   before its base. That base is always a stored snapshot that thinning never removes.

@@ -82,7 +82,7 @@ const _: () = assert!(size_of::<ArchivedState>() == 112, "the archive's layout")
 const _: () = assert!(align_of::<ArchivedState>() == 1, "the archive's layout");
 
 impl State {
-    /// Returns the name under which the stored snapshot is stored.
+    /// Returns the name under which the snapshot is stored.
     #[must_use]
     pub const fn name(&self) -> StateName {
         StateName::new(self.group, self.index, self.time)
@@ -110,7 +110,7 @@ impl State {
         .then_some(state)
     }
 
-    /// Stores the stored snapshot's object and reads it back. All its blocks must be in the store.
+    /// Writes the stored snapshot's object and reads it back. All its blocks must be in the store.
     ///
     /// # Errors
     /// Fails if the store fails, or has another stored snapshot under this name.
@@ -120,7 +120,7 @@ impl State {
     }
 }
 
-/// A validated stored snapshot from the store, which is read in place.
+/// A validated stored snapshot, which is read in place.
 #[derive(Clone, Debug)]
 pub struct StoredState(Vec<u8>);
 

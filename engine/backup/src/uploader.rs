@@ -1,12 +1,12 @@
 //! The uploader, which does all the work that a node's leaders have for the object store.
 //!
 //! It combines the cold tier's scheduler, which uploads, finds and merges sealed segments, with the
-//! procedures that survey a group, store its stored snapshots and apply its retention. A node runs
-//! it in its offload thread, and the simulator runs it in simulated time. Both only pass the calls
-//! of [`shard::history::offload::StoreClient`] to it, and its answers back to the group's core.
+//! procedures that survey a group, upload its snapshots and apply its retention. A node runs it in
+//! its offload thread, and the simulator runs it in simulated time. Both only pass the calls of
+//! [`shard::history::offload::StoreClient`] to it, and its answers back to the group's core.
 //!
 //! - Every request passes the [`Guard`], and every survey begins with the store's identity.
-//! - Segments go before stored snapshots in every turn, and stored snapshots keep only a few requests in flight.
+//! - Segments go before snapshots in every turn, and uploads of snapshots keep only a few requests in flight.
 //! - A group's store maintenance runs after its retention, which says how much of the log may expire.
 
 mod identifying;

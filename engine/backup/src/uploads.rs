@@ -74,8 +74,8 @@ impl StateUpload {
     }
 }
 
-/// Stores the blocks that the newest stored snapshot lacks, and then the stored snapshot. It does
-/// nothing if the store has a stored snapshot at that index or a later one.
+/// Stores the blocks that the newest stored snapshot lacks, and then the new snapshot's own object.
+/// It does nothing if the store has a snapshot at that index or a later one.
 ///
 /// # Errors
 /// Fails if the store fails or a file is damaged. It can be repeated at any time.

@@ -152,7 +152,7 @@ impl History {
         }
     }
 
-    /// Stores the blocks of a stored snapshot at the group's last entry, and returns the stored snapshot.
+    /// Stores the blocks of a stored snapshot at the group's last entry, and returns it.
     pub(crate) fn blocks(&mut self, group: u64) -> State {
         let mut state = State::default();
         (state.group, state.index, state.time) = (group, self.last[group as usize], self.wall);

@@ -32,7 +32,7 @@ fn running(groups: u64) -> Cluster {
     cluster
 }
 
-/// Returns whether a restore of the restore point contains the entry with this index and timestamp.
+/// Returns whether a restore to this restore point contains the entry with this index and timestamp.
 fn contains(moment: &StoredMoment, group: usize, entry: (u64, u64)) -> bool {
     let (index, time) = entry;
     index <= moment.marks().nth(group).unwrap().index && time <= moment.time()

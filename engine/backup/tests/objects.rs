@@ -24,7 +24,7 @@ fn moment(time: u64) -> Moment {
     moment
 }
 
-/// Returns a stored snapshot whose snapshot and only chapter have one block each.
+/// Returns a stored snapshot whose snapshot file and only chapter have one block each.
 fn state() -> State {
     let mut history = History::new(1);
     history.last[0] = 9;

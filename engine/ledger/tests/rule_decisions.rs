@@ -113,7 +113,7 @@ impl Dice {
         Total::new(of, per, calendar, most.into())
     }
 
-    /// Draws the rule at this position in a file. Its total is usually of the kind `first_kind + place`.
+    /// Draws the rule at this position in a file. Its total usually has the kind `first_kind` plus that position.
     fn rule(&mut self, place: u64, first_kind: u64) -> Rule {
         let (mut rule, fields) = (Rule::default(), Field::ALL.map(|(_, field)| field));
         (rule.name, rule.when) = (format!("rule {place}"), self.conditions());

@@ -100,8 +100,8 @@ impl RouteError {
         }
     }
 
-    /// Replaces the cause by the one among `causes` that concerns the same object. The catalog knows
-    /// only the names of the objects that it was told to avoid.
+    /// Replaces the cause by the one among `causes` that concerns the same object. The catalog
+    /// knows only the names of the objects that it had to avoid.
     #[must_use]
     #[doc(hidden)]
     pub fn with_cause_among(self, causes: &[ObjectError]) -> Self {

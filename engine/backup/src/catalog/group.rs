@@ -321,7 +321,7 @@ impl<'a> GroupObjects<'a> {
         })
     }
 
-    /// Checks that the store has all blocks of a stored snapshot, and returns the stored snapshot's cluster.
+    /// Checks that the store has all blocks of a stored snapshot, and returns its cluster.
     async fn check(&mut self, state: StateName) -> Result<u64, ObjectError> {
         if self.lost.contains(&state.object()) {
             return Err(ObjectError::unreadable(&state.object()));

@@ -227,8 +227,8 @@ impl<'a> Marker<'a> {
     }
 
     fn needs_mark(&self, group: usize) -> bool {
-        // A stored snapshot is a base snapshot only for barriers at or after it, and retention will
-        // remove older stored snapshots.
+        // A stored snapshot is a base only for barriers at or after it, and retention will remove
+        // older ones.
         let state = self.shared.summaries[group]
             .get()
             .and_then(|summary| summary.newest);

@@ -176,9 +176,9 @@ impl<M: Machine> Replay<M> {
 }
 
 impl Files<'_> {
-    /// Records a chapter that neither the store nor a replay of its log can provide, extending the
-    /// last finding if that ends just before it. Fails with `ChapterLost` unless the caller accepts
-    /// losses and the old history stays in the store.
+    /// Records the loss of a chapter that neither the store nor a replay of the stored log can
+    /// provide. Consecutive lost chapters share one finding. Fails with `ChapterLost` unless the
+    /// caller accepts losses and the old history stays in the store.
     fn give_up(&mut self, group: u64, number: u64, cause: ObjectError) -> Result<(), ReplayError> {
         match self.findings.last_mut() {
             _ if !self.accepts_loss || self.copies_old_history => {

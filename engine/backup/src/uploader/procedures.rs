@@ -1,4 +1,4 @@
-//! The uploader's procedures, which survey a group, store its stored snapshot and apply its retention.
+//! The uploader's procedures, which survey a group, upload its snapshot and apply its retention.
 
 use std::collections::VecDeque;
 use std::pin::pin;

@@ -482,7 +482,7 @@ impl TransferCreation<'_> {
         }
         let transfers = &self.books.transfers;
         let pending = transfers.find_transfer(existing.pending_id.get());
-        // Only a leader's faulty prefetch can hide it, and every replica would stop at that entry.
+        // Only a leader's faulty prefetch of old rows can hide it, and every replica would stop at that entry.
         let pending = pending.map_or(*existing, |row| transfers.row(row));
         resolution::compare(event, existing, &pending)
     }

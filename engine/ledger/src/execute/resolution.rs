@@ -79,7 +79,7 @@ fn not_open(books: &Books, event: &Transfer) -> CreateTransferStatus {
         Some(Ended::Posted) => S::PendingTransferAlreadyPosted,
         Some(Ended::Voided) => S::PendingTransferAlreadyVoided,
         Some(Ended::Expired) => S::PendingTransferExpired,
-        // Only a leader's faulty prefetch leads here, and every replica would stop at its entry.
+        // Only a leader's faulty prefetch of old rows leads here, and every replica would stop at its entry.
         None => S::PendingTransferNotFound,
     }
 }

@@ -107,7 +107,7 @@ impl Ledger {
         }
     }
 
-    /// Performs one step of a prefetch; see `StateMachine::recall`.
+    /// Performs one step of prefetching old rows for a write; see `StateMachine::recall`.
     pub(super) fn recall_rows(
         &self,
         operation: u8,

@@ -16,7 +16,7 @@
 //! partners        40 bytes for each payment with another region; from version 6 on
 //! undelegated     16 bytes for each transaction that can be withdrawn; from version 6 on
 //! intents         128 bytes for each intent and for each of its events; from version 6 on
-//! recalled        144 bytes for each row that the leader has recalled last
+//! prefetched      144 bytes for each old row that the leader has prefetched last
 //! origin          16 bytes, if the history has one; from version 7 on
 //! lost rows       136 bytes for each accepted loss; from version 7 on
 //! rows            256 bytes for each row that is in no attached chapter, with its balances

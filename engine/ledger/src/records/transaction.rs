@@ -161,8 +161,8 @@ pub struct Reserve {
 pub struct Context {
     /// A hash of all events of the chain, never 0. A request without it has no context.
     pub fingerprint: U64,
-    /// The address of the home group (`gate` in names), which is the chain's first group in the
-    /// client's region. It is 0 if the chain stays within one cluster.
+    /// The address of the home group (called `gate` in identifiers), which is the chain's first
+    /// group in the client's region. It is 0 if the chain stays within one cluster.
     pub gate: U64,
     /// The address of one more group of the chain in another region, or 0.
     pub partner: U64,

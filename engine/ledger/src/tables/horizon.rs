@@ -61,7 +61,7 @@ pub(crate) struct Horizon {
     pub(crate) seal: U128,
 }
 
-/// A row from below the horizon, as a prefetch entry and a snapshot hold it.
+/// A row from below the horizon, as a log entry with prefetched rows and a snapshot hold it.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct Recalled {

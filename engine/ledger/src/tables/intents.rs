@@ -56,7 +56,7 @@ const _: () = assert!(size_of::<IntentHead>() == size_of::<Transfer>());
 pub(crate) enum Decision {
     Post = 1,
     Void = 2,
-    /// The chain has failed at this intent's first failed event, which uses up the failed event's id.
+    /// The chain has failed at an event of this intent, and that event's id is used up.
     VoidAndSpend = 3,
 }
 

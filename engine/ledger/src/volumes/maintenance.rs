@@ -257,7 +257,7 @@ impl Tasks {
     }
 }
 
-/// Volume maintenance of one group's volumes.
+/// The volume maintenance of one group.
 pub(crate) struct Keeper {
     tasks: Tasks,
     running: Procedure<'static, Infallible>,

@@ -3,8 +3,8 @@
 //! - A file leaves directly after it was read from the store and found to be exactly that file.
 //! - No chapter leaves while there is any doubt about the store, or while a snapshot needs it.
 //! - The index files of a volume with a lost chapter stay, because they cannot be made again.
-//! - The ids of a root stay, so that new payments never wait for the store. That holds after a crash
-//!   too, because files stay until the saved progress names the volume that takes their place.
+//! - The ids of a root stay, so that new payments never wait for the store. That holds after a
+//!   crash too, because files stay until the saved progress names the volume that replaces them.
 
 use core::convert::Infallible;
 use std::sync::Arc;

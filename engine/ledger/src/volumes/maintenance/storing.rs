@@ -73,7 +73,7 @@ impl Tasks {
     async fn has_store_heads(&self, volume: Volume) -> Result<bool, Lack> {
         for remains in self.look(|state| state.losses.remains_of(volume)) {
             let seal = match self.own_head(remains).await {
-                // The store is not compared with a head that might itself have been read from the store.
+                // No source has the head, and the store is one of the sources.
                 Err(Lack::Lost(_)) => return Ok(false),
                 head => head?.summary.seal.get(),
             };
