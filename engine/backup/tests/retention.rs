@@ -6,16 +6,14 @@ use backup::catalog::RouteError;
 use backup::error::ObjectError;
 use backup::name::{self, Owner, StateName};
 use backup::retention::{thin_group, thin_moments};
-use backup::runner::{Procedure, Runner};
+use backup::runner::Procedure;
 use backup::state::{self, Block, State};
-use cold::key::FileKeeper;
 use cold::offload::Policy;
-use cold::store::memory::Memory;
 use cold::store::{Outcome, Task};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 
-use crate::history::{DAY, HOUR, History, SECOND, START};
+use crate::fake_backup::{DAY, HOUR, History, SECOND, START};
 
 impl History {
     /// Applies the policy to all objects, and returns the index up to which group 0's log may go.
@@ -51,7 +49,7 @@ impl History {
         }
     }
 
-    /// Stores an entry, a moment and a state of group 0, at this interval.
+    /// Stores an entry, a restore point and a stored snapshot of group 0, at this interval.
     fn states_every(&mut self, hours: u64, count: u64) -> Vec<StateName> {
         let mut next = |_| {
             self.step(hours * HOUR);
@@ -126,12 +124,9 @@ fn nothing_ages_beyond_the_newest_moment() {
 
 #[test]
 fn nothing_expires_and_little_is_read_while_the_horizon_cannot_be_decrypted() {
-    let keeper = |text: String| Box::new(FileKeeper::parse(&text).unwrap());
-    let memory = Memory::new().with_keeper(keeper(format!("old {}", "ab".repeat(32))));
-    let mut history = History::on(Runner::new(memory, true), 1);
+    let mut history = History::encrypted("old");
     history.states_every(1, 40);
-    let memory = std::mem::take(history.runner.objects());
-    *history.runner.objects() = memory.with_keeper(keeper(format!("new {}", "cd".repeat(32))));
+    history.set_key("new", "cd");
     let (policy, before) = (
         Policy::Expire(30 * 3_600),
         history.runner.objects().tasks_done("list"),
@@ -280,7 +275,7 @@ struct Run {
     history: History,
     random: ChaCha8Rng,
     policy: Policy,
-    /// The times that could be restored when their moment was stored.
+    /// The times that could be restored when their restore point was stored.
     times: Vec<u64>,
     uploads: Vec<State>,
     /// The procedures of present and former leaders, each with the group whose log it lets expire.

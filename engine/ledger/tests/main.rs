@@ -2,6 +2,7 @@
 //! random runs.
 
 mod aged;
+mod commands;
 mod reference;
 mod rules_model;
 mod script;
@@ -9,6 +10,7 @@ mod twin;
 
 mod accounts;
 mod balancing;
+mod barriers;
 mod chains;
 mod changes;
 mod closing;
@@ -24,12 +26,11 @@ mod lanes;
 mod last_copies;
 mod limits;
 mod machine;
-mod marks;
 mod memory;
 mod periods;
 mod plain;
 mod queries;
-mod rulings;
+mod rule_decisions;
 mod slices;
 mod sparse;
 mod tables;

@@ -1,4 +1,4 @@
-//! Asks the version in force about events, and keeps the totals and the explanations of refusals.
+//! Evaluates events against the active version of the rules, and keeps the totals and the explanations of refusals.
 //!
 //! - Rules come after all of the ledger's own checks, so they see the amount that would move.
 //! - For a client without the right, an account or a pending transfer does not exist.
@@ -17,10 +17,10 @@ use crate::records::regime::refusal_key;
 use crate::records::status::CreateTransferStatus;
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::account_table::AccountRow;
+use crate::tables::active_rules::Regime;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
 use crate::tables::pending::{Reservation, Slot};
-use crate::tables::regime::Regime;
 use crate::tables::totals::Counted;
 
 /// Returns what the rules know of a transfer without its accounts. The reservation of a cross-group
@@ -174,8 +174,8 @@ impl Books {
         };
         if let Some(refusal) = acting.refusal.take() {
             let (caller, has_new_key) = (acting.caller, self.is_new_key(&refusal));
-            let judged = (caller.as_str(), self.rules.version());
-            self.append_refusal(digest, at, judged, refusal, has_new_key);
+            let (caller, version) = (caller.as_str(), self.rules.version());
+            self.append_refusal(digest, at, caller, version, refusal, has_new_key);
         }
     }
 
@@ -185,7 +185,8 @@ impl Books {
         &mut self,
         digest: &mut Digest,
         at: u64,
-        (caller, version): (&str, u64),
+        caller: &str,
+        version: u64,
         mut refusal: Box<Refusal>,
         has_new_key: bool,
     ) {
@@ -241,7 +242,8 @@ impl Regime {
         Ok(allowed)
     }
 
-    /// Returns whether the current command is a rehearsal, which makes a ruling.
+    /// Returns whether the current command is a rehearsal (a dry run that is rolled back), which
+    /// yields a rule decision.
     #[inline(always)]
     pub(crate) fn is_rehearsing(&self) -> bool {
         (self.acting.as_ref()).is_some_and(|acting| acting.ruling.is_some())
@@ -332,7 +334,8 @@ impl Regime {
         &mut self,
         subject: Subject,
         facts: &Facts,
-        (right, ledger): (Right, u32),
+        right: Right,
+        ledger: u32,
         status: u32,
     ) {
         self.explain(Refusal::new(

@@ -1,4 +1,4 @@
-//! Puts the events that must wait into the [lines](crate::tables::waiters) of their accounts.
+//! Puts the events that must wait into the [queues](crate::tables::waiters) of their accounts.
 
 use crate::records::account::Account;
 use crate::records::mutants::{Mutant, is_planted};
@@ -32,20 +32,20 @@ impl Books {
                 true => u64::MAX,
                 false => now.saturating_sub(TURN_NS),
             });
-        let chain = (chain_id(context.fingerprint.get()), since);
+        let chain = chain_id(context.fingerprint.get());
         let is_plain = is_plain(context, own);
         let transfers = own.iter().filter(|_| !context.has(Context::ACCOUNTS));
         let mut accounts = transfers
             .flat_map(|event| self.accounts_of(event))
             .chain([WHOLE_GROUP]);
         accounts.find(|account| {
-            waiters.ahead(*account, chain, is_plain, now) > 0
+            waiters.ahead(*account, chain, since, is_plain, now) > 0
                 && !self.transactions.has_stuck_payment(*account, now)
         })
     }
 
-    /// Returns the answer for a chain that must wait, and gives it a place in this line if it asks for one.
-    /// `is_barred` is true if it waits only because others are ahead of it.
+    /// Returns the answer for a chain that must wait, and adds it to this queue if it requests
+    /// that. `is_barred` is true if it waits only because others are ahead of it.
     pub(super) fn hold_chain(
         &mut self,
         context: &Context,
@@ -63,14 +63,14 @@ impl Books {
             .filter(|_| self.features.fair_waiting);
         let waiters = &mut self.transactions.waiters;
         let position = place.map_or(0, |(account, since)| {
-            let chain = (chain_id(context.fingerprint.get()), since);
-            let is_moving = waiters.add(account, chain, is_passive, now);
-            u32::from(is_moving) * (1 + waiters.ahead(account, chain, is_plain, now) as u32)
+            let chain = chain_id(context.fingerprint.get());
+            let is_moving = waiters.add(account, chain, since, is_passive, now);
+            u32::from(is_moving) * (1 + waiters.ahead(account, chain, since, is_plain, now) as u32)
         });
         Answer::new(State::Busy, now).because(position, HELD)
     }
 
-    /// Returns the id of the first of these new accounts that must wait, and the account of its line.
+    /// Returns the id of the first of these new accounts that must wait, and the account of its queue.
     pub(crate) fn first_account_in_line(&self, events: &[Account]) -> Option<(u128, u128)> {
         let id = events
             .iter()
@@ -81,16 +81,14 @@ impl Books {
         Some((id, if has_imports { WHOLE_GROUP } else { id }))
     }
 
-    /// Gives the event of a held write with this id a place in the line of an account.
-    pub(crate) fn hold_write(&mut self, (id, account): (u128, u128), now: u64) {
+    /// Adds the event of a held write with this id to the queue of an account.
+    pub(crate) fn hold_write(&mut self, id: u128, account: u128, now: u64) {
         if self.features.fair_waiting {
-            self.transactions
-                .waiters
-                .add(account, (id, now), false, now);
+            self.transactions.waiters.add(account, id, now, false, now);
         }
     }
 
-    /// Takes the events of a write out of their lines.
+    /// Takes the events of a write out of their queues.
     #[inline]
     pub(crate) fn end_waits(&mut self, ids: impl Iterator<Item = u128>, now: u64) {
         if !self.transactions.waiters.is_empty() {

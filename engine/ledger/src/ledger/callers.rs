@@ -10,7 +10,7 @@ use rules::version::Version;
 use crate::instruction::{Read, Request, Write, operation};
 use crate::ledger::Ledger;
 use crate::operations::Operation;
-use crate::tables::regime::Permit;
+use crate::tables::active_rules::Permit;
 
 /// The operations that neither show nor change any ledger's rows on behalf of a client.
 const IMPERSONAL: [u8; 9] = [
@@ -65,8 +65,8 @@ pub(super) fn may_read(permit: &Permit, read: &Read<'_>) -> bool {
 }
 
 impl Ledger {
-    /// Tells the ledger the number of its cluster. Until then, its leader admits a version of the rules
-    /// for any cluster. Applying never depends on it, because a backup may be restored under another.
+    /// Sets the number of the ledger's cluster. Until then, its leader admits a version of the rules for
+    /// any cluster. Applying never depends on it, because a backup may be restored under another.
     pub const fn belong_to(&mut self, cluster: u64) {
         self.cluster = Some(cluster);
     }

@@ -16,7 +16,7 @@
 //! partners        40 bytes for each payment with another region; from version 6 on
 //! undelegated     16 bytes for each transaction that can be withdrawn; from version 6 on
 //! intents         128 bytes for each intent and for each of its events; from version 6 on
-//! recalled        144 bytes for each row that the leader has recalled last
+//! prefetched      144 bytes for each old row that the leader has prefetched last
 //! origin          16 bytes, if the history has one; from version 7 on
 //! lost rows       136 bytes for each accepted loss; from version 7 on
 //! rows            256 bytes for each row that is in no attached chapter, with its balances
@@ -46,6 +46,7 @@ use crate::execute::capacity::TableRows;
 use crate::persist::saved_rules::SavedRules;
 use crate::records::lost_rows::LostRows;
 use crate::records::transfer::Transfer;
+use crate::tables::active_rules::Ruling;
 use crate::tables::books::Books;
 use crate::tables::digest::Digest;
 use crate::tables::horizon::{Horizon, Origin, Recalled};
@@ -54,7 +55,6 @@ use crate::tables::limit_table::LIMIT_BYTES;
 use crate::tables::outcomes::Form;
 use crate::tables::owner_marks::OWNER_BYTES;
 use crate::tables::partners::PartnerPayment;
-use crate::tables::regime::Ruling;
 use crate::tables::totals;
 use crate::tables::waiters::Waiter;
 
@@ -87,7 +87,7 @@ pub(crate) const ORIGINS_VERSION: u32 = 7;
 /// The maximum size of a frame's elements, in bytes.
 pub(crate) const FRAME_BYTES_MAX: usize = 16 << 10;
 
-/// The replicated state outside the books: the last timestamp and the running digest.
+/// The replicated state outside the tables: the last timestamp and the running digest.
 #[derive(Clone, Copy)]
 pub(crate) struct Clock {
     /// The last timestamp that was assigned.
@@ -325,7 +325,7 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
-    /// Begins a snapshot of the current state of the books.
+    /// Begins a snapshot of the current state of the tables.
     pub(crate) fn begin(books: &mut Books, clock: &Clock, digest: u128) -> Self {
         books.freeze();
         let chapter_set = books.transfers.rows().chapter_set();
@@ -557,7 +557,7 @@ fn pack_accounts(books: &mut Books, out: &mut Vec<u8>) -> bool {
     !accounts.is_empty()
 }
 
-/// Returns the head, the events and the ruling of each intent, in the order of their numbers.
+/// Returns the head, the events and the rule decision of each intent, in the order of their numbers.
 fn intents(books: &Books) -> Vec<Transfer> {
     let (open, mut elements) = (&books.transactions, Vec::new());
     for intent in open.since.keys().filter_map(|one| open.intents.get(*one)) {

@@ -13,21 +13,21 @@ use crate::records::filter::Period;
 use crate::records::limits::{RESULTS_MAX, SUMS_VISITS_MAX, TIMESTAMP_MAX};
 use crate::records::period::{AccountSums, BalanceAt, Moment, SumsFilter};
 use crate::records::transfer::TransferFlags;
+use crate::tables::active_rules::Permit;
 use crate::tables::books::Books;
 use crate::tables::cursors::{Cursor, Slice};
-use crate::tables::regime::Permit;
 
 /// Begins `get_balances_at`. An account that did not exist at the requested time is omitted from
 /// the reply.
 pub(crate) fn balances_at(books: &Books, permit: Permit) -> Box<dyn Cursor> {
-    let ends = (books.accounts.len(), books.transfers.len());
+    let (accounts, rows) = (books.accounts.len(), books.transfers.len());
     let (mut done, mut search) = (0, None);
     cursor(move |slice| {
         let moments = <[Moment]>::ref_from_bytes(slice.body).unwrap_or_default();
         for moment in moments.iter().skip(done) {
             search = search
                 .take()
-                .or_else(|| LastChange::of(slice.books, moment, ends, &permit));
+                .or_else(|| LastChange::of(slice.books, moment, accounts, rows, &permit));
             if search
                 .as_mut()
                 .is_some_and(|one| !one.advance(slice, moment))
@@ -43,24 +43,25 @@ pub(crate) fn balances_at(books: &Books, permit: Permit) -> Box<dyn Cursor> {
     })
 }
 
-/// The search for the last row that debits or credits an account before a moment.
+/// The search for the last row that debits or credits an account before a given time.
 #[derive(Clone)]
 struct LastChange {
     walk: Walk,
     /// The timestamp of the account's creation.
     created: u64,
-    /// A search for a change of the account after the moment, and the account's current balances. It runs
-    /// first. If it finds no change, the current balances are the answer.
+    /// A search for a change of the account after that time, and the account's current balances. It
+    /// runs first. If it finds no change, the current balances are the answer.
     later: Option<(Walk, [u128; 4])>,
 }
 
 impl LastChange {
     /// Begins the search among the given numbers of accounts and rows. Returns `None` if the
-    /// request is invalid, or the account is hidden or did not exist at its moment.
+    /// request is invalid, or the account is hidden or did not exist at the requested time.
     fn of(
         books: &Books,
         moment: &Moment,
-        (accounts, rows): (usize, usize),
+        accounts: usize,
+        rows: usize,
         permit: &Permit,
     ) -> Option<Self> {
         let row = books.accounts.find(moment.account_id.get())?;

@@ -1,7 +1,6 @@
-//! The books of a group: the tables of its accounts, transfers, pending transfers and credit
-//! limits.
+//! The tables of a group: its accounts, transfers, pending transfers and credit limits.
 //!
-//! The books only store data. The rules that change them are in the modules that create accounts,
+//! The tables only store data. The rules that change them are in the modules that create accounts,
 //! create and resolve transfers, and expire them.
 
 use core::ops::{ControlFlow, Range};
@@ -21,6 +20,7 @@ use crate::records::limits::{EXPIRIES_MAX, Limits};
 use crate::records::row::TransferRow;
 use crate::records::transfer::{Transfer, TransferFlags};
 use crate::tables::account_table::AccountTable;
+use crate::tables::active_rules::Regime;
 use crate::tables::cursors::{Parked, Table};
 use crate::tables::horizon::Horizon;
 use crate::tables::limit_table::CreditLimits;
@@ -28,7 +28,6 @@ use crate::tables::open_transactions::OpenTransactions;
 use crate::tables::outcomes::Ended;
 use crate::tables::partners::Partners;
 use crate::tables::pending::{Pendings, Reservation, Slot};
-use crate::tables::regime::Regime;
 use crate::tables::transfer_table::{Counts, TransferTable};
 
 /// All replicated state of a ledger except its clock and its digest.
@@ -65,7 +64,7 @@ impl Books {
         }
     }
 
-    /// Returns whether the history should have an origin in this cluster, and has none.
+    /// Returns whether the timeline should have an origin in this cluster, and has none.
     pub(crate) fn lacks_origin_in(&self, cluster: u64) -> bool {
         let origin = self.transfers.rows().old().origin;
         self.features.origins && origin.is_none_or(|origin| origin.cluster != cluster)
@@ -114,7 +113,7 @@ impl Books {
         next.filter(|_| !self.transactions.intents.has_imports)
     }
 
-    /// Returns the time of the next change that no client asks for.
+    /// Returns the time of the next change that happens without a request.
     pub(crate) fn next_due(&self) -> Option<u64> {
         self.next_expiry()
             .into_iter()
@@ -263,7 +262,7 @@ impl Books {
         self.rules.owner_marks.rows.thaw();
     }
 
-    /// Prepares the empty books for restoring a snapshot.
+    /// Prepares the empty tables for restoring a snapshot.
     ///
     /// # Errors
     /// Returns `Full` if the snapshot has more transfers than the limit allows.
@@ -308,8 +307,11 @@ impl Books {
         malformed: RestoreError,
     ) -> Result<(), RestoreError> {
         self.transfers.end_restore(chapter_set);
-        let limits = (self.transfers.len(), self.accounts.len());
-        if !self.pendings.end_restore((free, open), limits, self.hasher) {
+        let (rows, accounts) = (self.transfers.len(), self.accounts.len());
+        if !self
+            .pendings
+            .end_restore(free, open, rows, accounts, self.hasher)
+        {
             return Err(malformed);
         }
         for promise in self.pendings.promises() {

@@ -1,4 +1,4 @@
-//! Reads the files of volumes for the keeper's tasks, from whichever source has an intact copy.
+//! Reads the files of volumes for the maintenance tasks, from whichever source has an intact copy.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ pub(super) const FILES_AT_ONCE: usize = 10;
 /// The reason why a step could not be done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lack {
-    /// The sources that were asked have no intact copy of this file.
+    /// The sources that were tried have no intact copy of this file.
     Lost(u64),
     /// A source did not answer, or a file could not be written.
     Failed,
@@ -108,7 +108,7 @@ impl Tasks {
             let pieces = self.load_from(Source::Store, file, check).await?;
             return Ok(pieces.iter().map(|piece| piece.len() as u64).sum());
         }
-        let stored = self.read(Source::Store, file, (0, PEER_READ_BYTES)).await?;
+        let stored = self.read(Source::Store, file, 0, PEER_READ_BYTES).await?;
         let size = (stored == head.encode()).then_some(stored.len() as u64);
         size.ok_or(Lack::Lost(file))
     }
@@ -121,8 +121,8 @@ impl Tasks {
         so_far.or(own)
     }
 
-    /// Returns the sources in the order in which they are asked. A disk that had volumes of another
-    /// history comes last.
+    /// Returns the sources in the order in which they are tried. A disk that had volumes of another
+    /// timeline comes last.
     pub(super) fn sources(&self) -> Vec<Source> {
         self.look(|state| {
             let mut sources = Vec::from_iter(loader::sources(&state.conditions));
@@ -135,7 +135,8 @@ impl Tasks {
         &self,
         source: Source,
         file: u64,
-        (offset, bytes): (u64, usize),
+        offset: u64,
+        bytes: usize,
     ) -> Result<Vec<u8>, Lack> {
         let read = FileOrder::Read {
             source,
@@ -171,7 +172,7 @@ impl Tasks {
         let (mut pieces, mut page) = (Vec::new(), 0);
         loop {
             let piece = self
-                .read(source, file, (page * PAGE_BYTES as u64, size))
+                .read(source, file, page * PAGE_BYTES as u64, size)
                 .await?;
             if check.is_some_and(|check| !check.passes(file, page, &piece)) {
                 return Err(Lack::Lost(file));
@@ -207,7 +208,7 @@ impl Tasks {
         let mut lack = Lack::Lost(file);
         for source in self.sources() {
             match self
-                .read(source, file, (first * PAGE_BYTES as u64, PEER_READ_BYTES))
+                .read(source, file, first * PAGE_BYTES as u64, PEER_READ_BYTES)
                 .await
             {
                 Ok(pages) if check.passes(file, first, &pages) => return Ok(pages),
@@ -226,7 +227,7 @@ impl Tasks {
         seal: Option<u128>,
     ) -> Result<Arc<Head>, Lack> {
         let bytes = self
-            .read(source, volume.head_file(), (0, PEER_READ_BYTES))
+            .read(source, volume.head_file(), 0, PEER_READ_BYTES)
             .await?;
         let head = Head::parse(volume, &bytes);
         let head = head.filter(|head| seal.is_none_or(|seal| head.summary.seal == seal));
@@ -274,7 +275,7 @@ impl Tasks {
         Ok(Some(parent.children[sibling]))
     }
 
-    /// Reports a file that nobody has, and waits until the step that failed may be repeated.
+    /// Reports a file that no source has, and waits until the step that failed may be repeated.
     pub(super) async fn recover(&self, lack: Lack) {
         if let Lack::Lost(file) = lack {
             self.change(|state| {
