@@ -11,7 +11,7 @@ use shard::setup::Accepted;
 use shard::shard::orders::{CORE, ORDER, order_body};
 use wal::device::memory::Crash;
 
-use crate::disks::{payload, place_of, whole};
+use crate::disks::{await_whole, payload, place_of, whole};
 use crate::world::{SECOND, World};
 
 /// Returns a cluster with one group, in which every node has applied `count` payloads.
@@ -53,8 +53,7 @@ fn replace_disks(world: &mut World, nodes: &[u32]) {
 fn accept_on(world: &mut World, nodes: &[u32]) {
     world.accepts = Accepted::Everything;
     for &node in nodes {
-        world.kill(node, Crash::Everything);
-        world.start(node);
+        world.restart(node, Crash::Everything);
     }
     world.accepts = Accepted::Nothing;
 }
@@ -67,11 +66,9 @@ fn the_survivor_wins_on_whichever_nodes_the_loss_is_accepted() {
         world.run_for(10 * SECOND);
         assert!(!whole(&world, 1), "nothing happens without an operator");
         accept_on(&mut world, accepting);
-        world.run_until(30 * SECOND, "all are whole", |world| {
-            (1..=3).all(|node| whole(world, node))
-        });
+        await_whole(&mut world, 30 * SECOND);
         continues_with(&mut world, 6);
-        (1..=3).for_each(|node| world.kill(node, Crash::Everything));
+        world.kill_all(Crash::Everything);
         (1..=2).for_each(|node| world.start(node));
         world.add(0, b"later");
         assert_eq!(
@@ -107,9 +104,7 @@ fn a_leader_that_outlives_the_disks_of_all_others_is_continued_from() {
         world.run_for(10 * SECOND);
         assert_eq!(troubles(&world, leader), ["writes_stall"]);
         accept_on(&mut world, &others[..1]);
-        world.run_until(30 * SECOND, "all are whole", |world| {
-            (1..=nodes).all(|node| whole(world, node))
-        });
+        await_whole(&mut world, 30 * SECOND);
         continues_with(&mut world, 6);
     }
 }
@@ -140,9 +135,7 @@ fn a_late_replica_joins_the_acceptance_although_every_commit_needs_it() {
     world.replace_disk(2);
     world.rejoining = Some(2);
     world.start(2);
-    world.run_until(30 * SECOND, "all are whole", |world| {
-        (1..=3).all(|node| whole(world, node))
-    });
+    await_whole(&mut world, 30 * SECOND);
     continues_with(&mut world, 6);
 }
 
@@ -203,7 +196,7 @@ fn entries_behind_a_lost_one_are_not_overwritten_before_they_are_set_aside() {
             world.disks[node as usize - 1].flip(slot, at as u64 + 7, 1);
         }
     }
-    (1..=3).for_each(|node| world.start(node));
+    world.start_all();
     accept_on(&mut world, &[1]);
     let (has_space, copies) = (
         Arc::new(AtomicBool::new(false)),

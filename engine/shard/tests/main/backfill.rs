@@ -75,8 +75,7 @@ fn an_emptied_node_is_a_copy_of_the_history_again() {
     assert!(other.iter().all(|number| *number < ADDED) && other[..20] == found[..20]);
 
     // The node does not fetch the entries again, not even after a restart.
-    world.kill(node, Crash::Nothing);
-    world.start(node);
+    world.restart(node, Crash::Nothing);
     world.run_for(10 * SECOND);
     assert_eq!(world.shard(node).maintenance_counts().entries_backfilled, 0);
     assert_eq!(whole_history(&world, node, 0), found);

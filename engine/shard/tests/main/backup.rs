@@ -15,7 +15,7 @@ use crate::vault::Vault;
 use crate::world::{SECOND, Terms, World};
 
 /// The settings for a cluster that neither truncates its log nor takes snapshots by itself.
-const ROOMY: Terms = Terms {
+pub(crate) const ROOMY: Terms = Terms {
     retention: RetentionOptions {
         snapshot_bytes: 1 << 30,
         log_bytes: 1 << 30,
@@ -36,8 +36,7 @@ fn mark(world: &mut World, asks_for_snapshot: bool) -> u64 {
     let leader = world.elect();
     let payload = vec![1; asks_for_snapshot.into()];
     let id = world.ask(leader, 0, MARK, &payload, false);
-    world.run_until(SECOND, "an answer", |world| world.reply(id).is_some());
-    let (head, _) = world.reply(id).expect("it was answered");
+    let (head, _) = world.await_reply(SECOND, id);
     assert_eq!(head.status, Status::Ok);
     head.index
 }
@@ -186,11 +185,9 @@ fn a_cluster_that_is_formatted_again_differs_although_its_terms_and_commands_are
         let index = mark(&mut world, false);
         add_many(&mut world, 30..60, 1_000);
         world.run_for(30 * SECOND);
-        stored = if is_again {
-            stored
-        } else {
-            vault.files(0)[0].1
-        };
+        if !is_again {
+            stored = vault.files(0)[0].1;
+        }
         assert!(index <= stored);
     }
     assert_eq!(vault.mismatches().last(), Some(&Mismatch::Differs(stored)));

@@ -1,10 +1,11 @@
 //! Tests that a chapter which becomes corrupt on a running node is reported and replaced by a copy
 //! from a peer.
 
+use shard::group::manifest::chapter_name;
 use shard::restoring::FaultKind;
-use wal::archive::{FileKind, Name};
 use wal::device::memory::Crash;
 
+use crate::backup::ROOMY;
 use crate::corruption_snapshot::{BYTES, scrubbing};
 use crate::snapshots::{SMALL, add_many, numbers};
 use crate::world::{SECOND, World};
@@ -20,21 +21,13 @@ fn world(nodes: u32) -> World {
     world
 }
 
-fn chapter(number: u64) -> Name {
-    Name {
-        group: 0,
-        kind: FileKind::Chapter,
-        number,
-    }
-}
-
 /// Flips a bit in one of the node's chapters, or deletes the chapter if `is_lost` is true.
 fn corrupt(world: &World, node: u32, number: u64, is_lost: bool) {
     let store = &world.stores[node as usize - 1];
     if is_lost {
-        assert!(store.lose(chapter(number)));
+        assert!(store.lose(chapter_name(0, number)));
     } else {
-        assert!(store.edit(chapter(number), |bytes| bytes[1_000] ^= 0x10));
+        assert!(store.edit(chapter_name(0, number), |bytes| bytes[1_000] ^= 0x10));
     }
 }
 
@@ -63,8 +56,7 @@ fn a_corrupt_or_lost_chapter_of_a_running_node_is_fetched_from_a_peer() {
             add_many(&mut world, COUNT..COUNT + 5, BYTES);
             world.settle(0);
             for node in 1..=3 {
-                world.kill(node, Crash::Everything);
-                world.start(node);
+                world.restart(node, Crash::Everything);
                 assert!(world.shard(node).faults().is_empty());
             }
             world.elect();
@@ -112,7 +104,7 @@ fn what_no_peer_has_stays_named() {
     assert_eq!(faults.len(), 1, "it is told once");
     assert_eq!(
         (faults[0].name, faults[0].why),
-        (chapter(1), FaultKind::Hash)
+        (chapter_name(0, 1), FaultKind::Hash)
     );
     add_many(&mut world, COUNT..COUNT + 3, BYTES);
 }
@@ -126,8 +118,7 @@ fn a_crash_while_a_chapter_is_put_in_its_place_leaves_the_old_one_or_the_new_one
             world.shard(3).maintenance_counts().chapters_corrupt > 0
         });
         world.run_for(delay * 150_000);
-        world.kill(3, Crash::Seeded(delay));
-        world.start(3);
+        world.restart(3, Crash::Seeded(delay));
         world.run_until(60 * SECOND, "it is whole", |world| {
             let raft = &world.shard(3).replicas()[0].raft;
             raft.damage() == raft::config::Damage::None && world.payloads(3, 0).len() == 60
@@ -138,13 +129,7 @@ fn a_crash_while_a_chapter_is_put_in_its_place_leaves_the_old_one_or_the_new_one
 
 #[test]
 fn a_chapter_is_repaired_before_the_first_snapshot() {
-    let mut terms = SMALL;
-    (
-        terms.retention.snapshot_bytes,
-        terms.retention.log_bytes,
-        terms.segments_max,
-    ) = (1 << 30, 1 << 30, 64);
-    let mut world = scrubbing(World::with(3, 1, terms), COUNT);
+    let mut world = scrubbing(World::with(3, 1, ROOMY), COUNT);
     corrupt(&world, 2, 1, false);
     world.run_until(30 * SECOND, "the repair", |world| {
         world.shard(2).maintenance_counts().chapters_repaired > 0

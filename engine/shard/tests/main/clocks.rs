@@ -5,6 +5,7 @@ use raft::ids::GroupId;
 use raft::state_machine::StateMachine;
 use shard::shard::unfinished::UNFINISHED;
 
+use crate::accepted_loss::troubles;
 use crate::tally::{ADD, HOLD};
 use crate::world::{SECOND, World};
 
@@ -80,14 +81,7 @@ fn a_node_whose_clock_alone_is_wrong_uses_the_others_time_and_gives_way() {
     assert_ne!(world.leader(0), Some(leader), "others lead");
     let away = |world: &World| world.shard(leader).clock_error();
     assert!(away(&world).is_some_and(|by| by.unsigned_abs() > 29 * DAY));
-    let mut report = shard::metrics::report::CoreReport::default();
-    world
-        .shard(leader)
-        .report(&mut report, raft::ids::Time(world.now()), 1);
-    assert!(
-        report.troubles.iter().any(|it| it.what == "clock_wrong"),
-        "it says so"
-    );
+    assert!(troubles(&world, leader).contains(&"clock_wrong"));
     world.ahead[leader as usize - 1] = 0;
     world.run_for(5 * SECOND);
     assert_eq!(away(&world), None);
@@ -107,8 +101,8 @@ fn hold(world: &mut World, group: u64) -> u64 {
 fn resolvers_time(world: &mut World, node: u32) -> u64 {
     world.run_for(SECOND / 10);
     let id = world.ask(node, 0, UNFINISHED, &[], true);
-    world.run_until(SECOND, "an answer", |world| world.reply(id).is_some());
-    let (numbers, _) = world.reply(id).expect("it came").1.as_chunks();
+    let (_, body) = world.await_reply(SECOND, id);
+    let (numbers, _) = body.as_chunks();
     assert_eq!(u64::from_le_bytes(numbers[0]), 0, "the group");
     u64::from_le_bytes(numbers[1])
 }

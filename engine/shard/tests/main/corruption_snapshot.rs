@@ -13,11 +13,7 @@ pub(crate) const BYTES: usize = 3_000;
 
 /// Returns a cluster with `count` payloads whose nodes scrub their logs at one megabyte per second.
 fn scrubbed(nodes: u32, count: u32) -> World {
-    scrubbed_with(nodes, count, SMALL)
-}
-
-fn scrubbed_with(nodes: u32, count: u32, terms: Terms) -> World {
-    scrubbing(World::with(nodes, 2, terms), count)
+    scrubbing(World::with(nodes, 2, SMALL), count)
 }
 
 /// Restarts the cluster's nodes with a scrub rate of one megabyte per second, and adds `count`
@@ -25,8 +21,7 @@ fn scrubbed_with(nodes: u32, count: u32, terms: Terms) -> World {
 pub(crate) fn scrubbing(mut world: World, count: u32) -> World {
     world.scrub = 1 << 20;
     for node in 1..=world.disks.len() as u32 {
-        world.kill(node, Crash::Everything);
-        world.start(node);
+        world.restart(node, Crash::Everything);
     }
     world.elect();
     add_many(&mut world, 0..count, BYTES);
@@ -52,7 +47,7 @@ fn a_node_that_takes_no_snapshots_takes_one_for_what_is_corrupt() {
         ..SMALL.retention
     };
     let terms = Terms { retention, ..SMALL };
-    let world = scrubbed_with(1, 12, terms);
+    let world = scrubbing(World::with(1, 2, terms), 12);
     assert_eq!(world.shard(1).maintenance_counts().snapshots, 0);
     outlives_corruption(world);
 }
@@ -64,8 +59,7 @@ fn outlives_corruption(mut world: World) {
         world.shard(1).maintenance_counts().groups_covered > 0
     });
     world.run_for(SECOND);
-    world.kill(1, Crash::Everything);
-    world.start(1);
+    world.restart(1, Crash::Everything);
     assert!(is_whole(&world, 1), "nothing depends on what is corrupt");
     world.elect();
     add_many(&mut world, 12..15, BYTES);
@@ -81,8 +75,7 @@ fn corruption_that_nobody_looked_for_is_missed_by_the_next_start() {
     let (slot, at) = place_of(&world.disks[0], &payload(7, BYTES));
     world.disks[0].flip(slot, at as u64 + 1_500, 3);
     world.run_for(20 * SECOND);
-    world.kill(1, Crash::Everything);
-    world.start(1);
+    world.restart(1, Crash::Everything);
     assert!(
         !is_whole(&world, 1),
         "the test above would show nothing else"
@@ -104,8 +97,7 @@ fn a_block_without_names_has_every_group_covered() {
         world.shard(3).maintenance_counts().groups_covered > 0
     });
     world.run_for(2 * SECOND);
-    world.kill(3, Crash::Everything);
-    world.start(3);
+    world.restart(3, Crash::Everything);
     world.elect();
     add_many(&mut world, 12..15, BYTES);
     assert_eq!(numbers(&world.settle(0)), (0..15).collect::<Vec<u32>>());
@@ -124,8 +116,7 @@ fn a_crash_before_the_snapshot_is_durable_finds_the_damage_as_ever_and_peers_rep
                 || world.shard(3).maintenance_counts().snapshots > before
         });
         world.run_for(delay * 200_000);
-        world.kill(3, Crash::Seeded(delay));
-        world.start(3);
+        world.restart(3, Crash::Seeded(delay));
         world.run_until(20 * SECOND, "it is whole", |world| is_whole(world, 3));
         add_many(&mut world, 12..14, BYTES);
         assert_eq!(numbers(&world.settle(0)).len(), 14, "delay {delay}");

@@ -29,9 +29,7 @@ fn everything_acknowledged_survives_the_death_of_all() {
         for node in 1..=3 {
             world.kill(node, Crash::Seeded(seed * 3 + u64::from(node)));
         }
-        for node in 1..=3 {
-            world.start(node);
-        }
+        world.start_all();
         world.elect();
         world.add(0, b"after");
         let found = world.settle(0);
@@ -69,12 +67,8 @@ fn a_restarted_node_replays_its_log_into_the_same_state() {
         world.add(u64::from(number % 3), &[number; 500]);
     }
     let before: Vec<_> = (0..3).map(|group| world.settle(group)).collect();
-    for node in 1..=3 {
-        world.kill(node, Crash::Nothing);
-    }
-    for node in 1..=3 {
-        world.start(node);
-    }
+    world.kill_all(Crash::Nothing);
+    world.start_all();
     world.elect();
     world.run_for(SECOND);
     for group in 0..3 {

@@ -58,7 +58,7 @@ impl Cut {
                 break;
             }
         }
-        let status = self.world.reply(id).map(|(head, _)| head.status);
+        let status = self.world.status(id);
         if status == Some(Status::Ok) {
             self.acknowledged.push(self.sent);
         }
@@ -188,9 +188,7 @@ fn a_restart_while_nothing_leaves_takes_nothing_more_and_loses_nothing() {
                 cut.world
                     .kill(node, Crash::Seeded(round * 7 + u64::from(node)));
             }
-            for node in 1..=nodes {
-                cut.world.start(node);
-            }
+            cut.world.start_all();
             cut.fill();
         }
         cut.vault.fail(&[], &[]);

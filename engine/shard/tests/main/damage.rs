@@ -80,8 +80,7 @@ fn a_damaged_entry_is_named_and_fetched_from_the_peers() {
     assert_eq!(world.settle(0), all_of(0, 12));
     assert_eq!(world.payloads(3, 0), all_of(0, 12));
     world.run_for(SECOND);
-    world.kill(3, Crash::Everything);
-    world.start(3);
+    world.restart(3, Crash::Everything);
     assert_eq!(world.found[2], found, "the corruption is still there");
     assert_eq!(
         damage_of(&world, 3, 0),
@@ -100,9 +99,7 @@ fn a_damaged_replica_votes_only_for_who_has_what_it_had() {
         for number in 4..8 {
             world.add(u64::from(number % 2), &payload(number));
         }
-        for node in 1..=3 {
-            world.kill(node, Crash::Everything);
-        }
+        world.kill_all(Crash::Everything);
         let (slot, at) = place_of(&world.disks[2], &payload(6));
         world.disks[2].flip(slot, at as u64 + 10, 0);
         world.start(2);
@@ -122,9 +119,7 @@ fn a_damaged_replica_votes_only_for_who_has_what_it_had() {
 /// vanished when the node restarts after a power failure.
 fn corruption_gone() -> World {
     let mut world = world(8);
-    for node in 1..=3 {
-        world.kill(node, Crash::Everything);
-    }
+    world.kill_all(Crash::Everything);
     let (slot, at) = place_of(&world.disks[2], &payload(6));
     world.disks[2].flip(slot, at as u64 + 10, 0);
     world.start(3);
@@ -155,8 +150,7 @@ fn the_mark_stays_until_the_repair_is_done_even_if_the_corruption_is_gone() {
         damage_of(world, 3, 0) == Damage::None
     });
     world.run_for(SECOND);
-    world.kill(3, Crash::Nothing);
-    world.start(3);
+    world.restart(3, Crash::Nothing);
     assert_eq!(damage_of(&world, 3, 0), Damage::None);
     assert_eq!(world.settle(0), all_of(0, 8));
 }
@@ -171,8 +165,7 @@ fn a_crash_during_the_repair_leaves_the_replica_damaged() {
         world.start(3);
         world.run_for(moment * 150_000);
         let was = damage_of(&world, 3, 0);
-        world.kill(3, Crash::Seeded(moment));
-        world.start(3);
+        world.restart(3, Crash::Seeded(moment));
         let is_healed = was == Damage::None;
         assert!(
             is_healed || damage_of(&world, 3, 0) == Damage::Entries,

@@ -55,19 +55,19 @@ fn a_write_waits_for_its_copy_and_others_do_not() {
     for durability in [Durability::CopyOn(3), Durability::Copies(3)] {
         let mut world = settled();
         let group = Demand::Durable(durability).encode(0);
-        let status = |world: &World, id| world.reply(id).map(|(head, _)| head.status);
+
         world.disks[2].set_latency_ns(SECOND / 4, SECOND / 4);
         let asked = [group, 0].map(|group| world.ask(1, group, ADD, b"y", false));
         world.run_for(SECOND / 5);
-        assert_eq!(asked.map(|id| status(&world, id)), [None, Some(Status::Ok)]);
+        assert_eq!(asked.map(|id| world.status(id)), [None, Some(Status::Ok)]);
         world.run_for(SECOND);
-        assert_eq!(status(&world, asked[0]), Some(Status::Ok));
+        assert_eq!(world.status(asked[0]), Some(Status::Ok));
 
         world.kill(3, Crash::Everything);
         for refusal in [Status::Unavailable, Status::Busy] {
             let id = world.ask(1, group, ADD, b"z", false);
             world.run_for(SECOND + ELECTION_NS);
-            assert_eq!(status(&world, id), Some(refusal));
+            assert_eq!(world.status(id), Some(refusal));
         }
     }
 }

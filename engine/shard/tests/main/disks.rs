@@ -10,6 +10,7 @@ use shard::setup::Accepted;
 use wal::archive::memory::MemoryStore;
 use wal::device::memory::Crash;
 
+use crate::accepted_loss::filled;
 use crate::snapshots::noise;
 use crate::world::{ELECTION_NS, SECOND, World};
 
@@ -47,14 +48,17 @@ pub(crate) fn whole(world: &World, node: u32) -> bool {
         .all(|memory| memory == (Damage::None, false))
 }
 
+/// Runs until no replica is damaged or unconfirmed.
+pub(crate) fn await_whole(world: &mut World, limit_ns: u64) {
+    let nodes = world.disks.len() as u32;
+    let are_whole = |world: &World| (1..=nodes).all(|node| whole(world, node));
+    world.run_until(limit_ns, "all are whole", are_whole);
+}
+
 /// Returns a stopped cluster in which only nodes 1 and 3 acknowledged the last writes, and the
 /// fault `fate` then hit the disk of node 3.
 fn struck(fate: Fate) -> World {
-    let mut world = World::new(3, 1);
-    world.elect();
-    (0..4).for_each(|number| world.add(0, &payload(number)));
-    world.settle(0);
-    world.run_for(SECOND);
+    let mut world = filled(3, 4);
     let disk = world.disks[2].clone();
     let (earlier, marks) = (disk.image(), disk.marks());
     world.kill(2, Crash::Everything);
@@ -100,9 +104,7 @@ fn no_quorum_forms_without_what_was_acknowledged() {
         let mut expected: Vec<Vec<u8>> = (0..8).map(payload).collect();
         expected.push(b"after".to_vec());
         assert_eq!(world.settle(0), expected, "{fate:?}");
-        world.run_until(10 * SECOND, "everybody is whole", |world| {
-            (1..=3).all(|node| whole(world, node))
-        });
+        await_whole(&mut world, 10 * SECOND);
         // Node 3 counts in quorums again, so it can commit with node 2 alone.
         world.kill(1, Crash::Everything);
         world.add(0, b"later");
@@ -121,9 +123,7 @@ fn a_group_that_goes_on_takes_the_node_back_without_a_word() {
         world.start(2);
         world.add(0, b"meanwhile");
         world.start(3);
-        world.run_until(10 * SECOND, "everybody is whole", |world| {
-            (1..=3).all(|node| whole(world, node))
-        });
+        await_whole(&mut world, 10 * SECOND);
         let mut expected: Vec<Vec<u8>> = (0..8).map(payload).collect();
         expected.push(b"meanwhile".to_vec());
         assert_eq!(world.settle(0), expected, "{fate:?}");
@@ -196,11 +196,7 @@ fn peers_with_younger_disks_do_not_vouch_for_a_new_one() {
 /// agree.
 #[test]
 fn a_cluster_that_was_moved_as_copies_goes_on() {
-    let mut world = World::new(3, 1);
-    world.elect();
-    (0..4).for_each(|number| world.add(0, &payload(number)));
-    world.settle(0);
-    world.run_for(SECOND);
+    let mut world = filled(3, 4);
     for node in 1..=3 {
         world.kill(node, Crash::Everything);
         let disk = &world.disks[node as usize - 1];
@@ -264,12 +260,8 @@ fn damage_in_a_different_place_on_each_replica_is_made_good() {
         ([&[9], &[8, 0], &[7]], true),
     ];
     for (damaged, wipes) in cases {
-        let mut world = World::new(3, 1);
-        world.elect();
-        (0..10).for_each(|number| world.add(0, &payload(number)));
-        world.settle(0);
-        world.run_for(SECOND);
-        (1..=3).for_each(|node| world.kill(node, Crash::Everything));
+        let mut world = filled(3, 10);
+        world.kill_all(Crash::Everything);
         for (node, numbers) in (1..=3).zip(damaged) {
             for &number in numbers {
                 let (slot, at) = place_of(&world, node, number);
@@ -282,7 +274,7 @@ fn damage_in_a_different_place_on_each_replica_is_made_good() {
                 }
             }
         }
-        (1..=3).for_each(|node| world.start(node));
+        world.start_all();
         for node in 1..=3 {
             let damage = world.shard(node).replicas()[0].raft.damage();
             assert_eq!(damage, Damage::Entries, "{damaged:?}: node {node}");
@@ -292,9 +284,7 @@ fn damage_in_a_different_place_on_each_replica_is_made_good() {
         let mut expected: Vec<Vec<u8>> = (0..10).map(payload).collect();
         expected.push(b"after".to_vec());
         assert_eq!(world.settle(0), expected, "{damaged:?}");
-        world.run_until(10 * SECOND, "everybody is whole", |world| {
-            (1..=3).all(|node| whole(world, node))
-        });
+        await_whole(&mut world, 10 * SECOND);
         (1..=3).for_each(|node| assert_eq!(world.payloads(node, 0), expected));
     }
 }
@@ -309,12 +299,12 @@ fn an_entry_without_a_good_copy_halts_its_group() {
     world.settle(0);
     world.settle(1);
     world.run_for(SECOND);
-    (1..=3).for_each(|node| world.kill(node, Crash::Everything));
+    world.kill_all(Crash::Everything);
     for node in 1..=3 {
         let (slot, at) = place_of(&world, node, 3);
         world.disks[node as usize - 1].flip(slot, at as u64 + 7, 1);
     }
-    (1..=3).for_each(|node| world.start(node));
+    world.start_all();
     world.run_for(20 * SECOND);
     assert_eq!(world.leader(0), None);
     assert!(world.leader(1).is_some(), "the other group goes on");
@@ -338,19 +328,16 @@ fn an_entry_without_a_good_copy_halts_its_group() {
     // ones.
     world.accepts = Accepted::Groups(vec![GroupId(0)]);
     for node in [1, 2] {
-        world.kill(node, Crash::Everything);
-        world.start(node);
+        world.restart(node, Crash::Everything);
     }
     world.accepts = Accepted::Nothing;
     world.add(0, b"after");
     let mut expected: Vec<Vec<u8>> = (0..3).map(payload).collect();
     expected.push(b"after".to_vec());
     assert_eq!(world.settle(0), expected);
-    world.run_until(10 * SECOND, "everybody is whole", |world| {
-        (1..=3).all(|node| whole(world, node))
-    });
-    (1..=3).for_each(|node| world.kill(node, Crash::Everything));
-    (1..=3).for_each(|node| world.start(node));
+    await_whole(&mut world, 10 * SECOND);
+    world.kill_all(Crash::Everything);
+    world.start_all();
     world.run_until(SECOND, "no second acceptance is needed", |world| {
         (1..=3).all(|node| world.payloads(node, 0) == expected)
     });
@@ -376,7 +363,6 @@ fn a_lone_node_goes_on_when_its_loss_is_accepted() {
     world.add(0, b"after");
     let expected = [payload(0), payload(1), b"after".to_vec()];
     assert_eq!(world.payloads(1, 0), expected);
-    world.kill(1, Crash::Everything);
-    world.start(1);
+    world.restart(1, Crash::Everything);
     world.run_until(SECOND, "a leader", |world| world.payloads(1, 0) == expected);
 }

@@ -19,8 +19,7 @@ fn encryption(has_keys: bool, is_optional: bool) -> Encryption {
 }
 
 fn restart(world: &mut World, node: u32, has_keys: bool) {
-    world.kill(node, Crash::Seeded(1));
-    world.start(node);
+    world.restart(node, Crash::Seeded(1));
     world
         .shard_mut(node)
         .set_encryption(encryption(has_keys, false));

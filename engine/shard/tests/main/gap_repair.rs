@@ -31,7 +31,7 @@ fn damage(world: &mut World, numbers: [u8; 3]) {
         let (slot, at) = place_of(world, node, number);
         world.disks[node as usize - 1].flip(slot, at as u64 + 7, 1);
     }
-    (1..=3).for_each(|node| world.start(node));
+    world.start_all();
 }
 
 fn assert_goes_on(world: &mut World, entries: u8) {
@@ -54,11 +54,11 @@ fn with_snapshots() -> Terms {
 /// leader.
 fn first_leader(damaged: [u8; 3]) -> (World, u32) {
     let mut world = written(200, with_snapshots());
-    (1..=3).for_each(|node| world.kill(node, Crash::Everything));
+    world.kill_all(Crash::Everything);
     damage(&mut world, damaged);
     world.run_until(10 * SECOND, "a leader", |world| world.leader(0).is_some());
     let leader = world.leader(0).expect("just seen");
-    (1..=3).for_each(|node| world.kill(node, Crash::Nothing));
+    world.kill_all(Crash::Nothing);
     world.start(leader);
     (world, leader)
 }
@@ -92,7 +92,7 @@ fn interrupted(nanos: u64, damaged: [u8; 3]) -> World {
     damage(&mut world, damaged);
     world.run_for(nanos);
     cut_power(&mut world);
-    (1..=3).for_each(|node| world.start(node));
+    world.start_all();
     world
 }
 
@@ -116,8 +116,8 @@ fn a_power_failure_at_any_moment_of_the_repair_halts_nothing() {
 fn neighbouring_holes_at_changes_of_term_are_filled() {
     let mut world = written(1, Terms::default());
     let restart = |world: &mut World| {
-        (1..=3).for_each(|node| world.kill(node, Crash::Everything));
-        (1..=3).for_each(|node| world.start(node));
+        world.kill_all(Crash::Everything);
+        world.start_all();
         world.elect();
         world.settle(0);
     };
@@ -129,12 +129,12 @@ fn neighbouring_holes_at_changes_of_term_are_filled() {
     // Entry 2 is the first payload, and entries 3, 4 and 5 are the empty entries of three leaders.
     let term = world.shard(1).replicas()[0].raft.term_at(Index(3));
     let header = [0, 3, term.expect("it is in the log").0].map(u64::to_le_bytes);
-    (1..=3).for_each(|node| world.kill(node, Crash::Everything));
+    world.kill_all(Crash::Everything);
     let damaged = [&payload(0), header.as_flattened(), header.as_flattened()];
     for (disk, bytes) in world.disks.iter().zip(damaged) {
         let (slot, at) = crate::damage::place_of(disk, bytes);
         disk.flip(slot, at as u64 + 7, 1);
     }
-    (1..=3).for_each(|node| world.start(node));
+    world.start_all();
     assert_goes_on(&mut world, 2);
 }

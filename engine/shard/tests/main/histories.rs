@@ -16,16 +16,10 @@ use crate::world::{SECOND, World};
 
 /// Sends one history read to a node, and returns the status and the body of the reply.
 fn ask(world: &mut World, node: u32, group: u64, index: u64, offset: u64) -> (Status, Vec<u8>) {
-    let body: Vec<u8> = [index, offset]
-        .iter()
-        .flat_map(|n| n.to_le_bytes())
-        .collect();
+    let body = [index, offset].map(u64::to_le_bytes).concat();
     let id = world.ask(node, group, ENTRIES, &body, true);
-    world.run_until(20 * SECOND, "an answer about the history", |world| {
-        world.reply(id).is_some()
-    });
-    let (head, body) = world.reply(id).expect("just seen");
-    (head.status, body.clone())
+    let (head, body) = world.await_reply(20 * SECOND, id);
+    (head.status, body)
 }
 
 /// The index and the payload of each entry that was read.
@@ -75,11 +69,8 @@ fn read_all(world: &mut World, node: u32, from: u64) -> (Read, Gaps) {
 /// Returns the numbers of the clients' payloads among the entries that were read.
 fn told(found: &[(u64, Vec<u8>)]) -> Vec<u32> {
     let payloads = found.iter().map(|(_, payload)| payload.clone());
-    numbers(
-        &payloads
-            .filter(|payload| payload.len() > 80)
-            .collect::<Vec<_>>(),
-    )
+    let large: Vec<_> = payloads.filter(|payload| payload.len() > 80).collect();
+    numbers(&large)
 }
 
 fn is_in_order(found: &[(u64, Vec<u8>)]) -> bool {
@@ -191,18 +182,18 @@ fn a_store_that_does_not_answer_holds_nobody_up_and_reads_are_bounded() {
         .map(|_| world.ask(1, 0, ENTRIES, &body, true))
         .collect();
     world.run_for(SECOND);
-    let status = |world: &World, id: u64| world.reply(id).map(|(head, _)| head.status);
-    let busy = asked
-        .iter()
-        .filter(|id| status(&world, **id) == Some(Status::Busy));
-    assert_eq!(busy.count(), 3, "more than may be are busy at once");
+
+    let count = |world: &World, status| {
+        let has_status = |id: &&u64| world.status(**id) == Some(status);
+        asked.iter().filter(has_status).count()
+    };
+    let busy = count(&world, Status::Busy);
+    assert_eq!(busy, 3, "more than may be are busy at once");
     // Meanwhile writes continue, and the log can be read as usual.
     world.add(0, &payload(160, 50_000));
     world.run_for(12 * SECOND);
-    let late = asked
-        .iter()
-        .filter(|id| status(&world, **id) == Some(Status::Unavailable));
-    assert_eq!(late.count(), limits::HISTORY_READS_MAX);
+    let late = count(&world, Status::Unavailable);
+    assert_eq!(late, limits::HISTORY_READS_MAX);
     vault.silence(false, true);
     assert_eq!(ask(&mut world, 1, 0, 1, 0).0, Status::Unavailable);
     vault.silence(false, false);
@@ -218,9 +209,8 @@ fn a_corrupt_file_is_no_gap_and_its_neighbours_are_read() {
     world.run_for(SECOND);
     let sealed = world.shard(1).sealed_of(GroupId(0)).expect("a group");
     let corrupt = sealed.files()[1].clone();
-    let names = world.stores[0].names();
-    let mut names = names.iter().filter(|name| name.kind == FileKind::Sealed);
-    let name = *names.find(|name| name.number == corrupt.first).expect("it");
+    let mut names = world.files(1, FileKind::Sealed).into_iter();
+    let name = names.find(|name| name.number == corrupt.first).expect("it");
     world.kill(1, Crash::Nothing);
     // Corrupt a block in the middle of the file, so that its header and footer stay valid.
     world.stores[0].edit(name, |bytes| {
@@ -260,7 +250,7 @@ fn questions_that_are_none_are_refused_and_the_future_is_not_there_yet() {
     for body in [&[][..], &[0; 16], &[1; 15]] {
         let id = world.ask(1, 0, ENTRIES, body, true);
         world.run_for(SECOND / 10);
-        let status = world.reply(id).map(|(head, _)| head.status);
+        let status = world.status(id);
         assert_eq!(status, Some(Status::Malformed));
     }
     for index in [1_000, u64::MAX] {

@@ -2,9 +2,10 @@
 //! leader changes and damage.
 
 use raft::ids::GroupId;
+use shard::group::manifest::chapter_name;
 use shard::restoring::FaultKind;
 use shard::setup::RetentionOptions;
-use wal::archive::{FileKind, Name};
+use wal::archive::FileKind;
 use wal::device::memory::Crash;
 
 use crate::snapshots::{SMALL, add_many, numbers, payload};
@@ -57,8 +58,7 @@ fn it_catches_up_while_writes_go_on() {
     let end = add_until_installed(&mut world, away, end);
     add_many(&mut world, end..end + 20, BYTES);
     settled(&mut world, end + 20);
-    world.kill(away, Crash::Everything);
-    world.start(away);
+    world.restart(away, Crash::Everything);
     assert!(world.shard(away).faults().is_empty());
     settled(&mut world, end + 20);
 }
@@ -71,13 +71,7 @@ fn an_empty_disk_is_filled() {
     let end = add_until_installed(&mut world, away, end);
     settled(&mut world, end);
     world.run_for(SECOND);
-    let stored = |node: u32| world.stores[node as usize - 1].names();
-    let chapters = |node| {
-        stored(node)
-            .iter()
-            .filter(|name| name.kind == FileKind::Chapter)
-            .count()
-    };
+    let chapters = |node| world.files(node, FileKind::Chapter).len();
     assert_eq!(chapters(away), chapters(away % 3 + 1));
 }
 
@@ -125,8 +119,7 @@ fn a_crash_at_any_step_of_an_installation_is_gone_on_from() {
                 break;
             }
             crashes += 1;
-            world.kill(away, Crash::Seeded(seed * 100 + crashes));
-            world.start(away);
+            world.restart(away, Crash::Seeded(seed * 100 + crashes));
             assert!(world.shard(away).faults().is_empty());
             if crashes % 10 == 0 {
                 world.add(0, &payload(end, BYTES));
@@ -172,8 +165,7 @@ fn newer_states_and_new_leaders_and_lost_connections_interrupt_it() {
                     end += 40;
                 }
                 _ => {
-                    world.kill(away, Crash::Seeded(seed * 100 + round));
-                    world.start(away);
+                    world.restart(away, Crash::Seeded(seed * 100 + round));
                 }
             }
         }
@@ -181,15 +173,6 @@ fn newer_states_and_new_leaders_and_lost_connections_interrupt_it() {
         world.add(0, &payload(end, BYTES));
         settled(&mut world, end + 1);
     }
-}
-
-/// Returns the name of the node's first file of this kind.
-fn file(world: &World, node: u32, kind: FileKind) -> Name {
-    let names = world.stores[node as usize - 1].names();
-    *names
-        .iter()
-        .find(|name| name.kind == kind)
-        .expect("there is one")
 }
 
 #[test]
@@ -201,7 +184,7 @@ fn a_damaged_snapshot_or_manifest_is_named_and_fetched_again() {
             settled(&mut world, end);
             world.run_for(SECOND);
             world.kill(away, Crash::Everything);
-            let name = file(&world, away, kind);
+            let name = world.files(away, kind)[0];
             let store = &world.stores[away as usize - 1];
             if is_lost {
                 assert!(store.lose(name));
@@ -225,8 +208,7 @@ fn a_damaged_snapshot_or_manifest_is_named_and_fetched_again() {
             world.run_for(SECOND);
             let raft = &world.shard(away).replicas()[0].raft;
             assert_eq!(raft.damage(), raft::config::Damage::None, "{kind:?}");
-            world.kill(away, Crash::Everything);
-            world.start(away);
+            world.restart(away, Crash::Everything);
             assert!(world.shard(away).faults().is_empty());
             let raft = &world.shard(away).replicas()[0].raft;
             assert_eq!(raft.damage(), raft::config::Damage::None, "{kind:?}");
@@ -258,11 +240,7 @@ fn a_peer_with_a_corrupt_file_is_found_out_and_another_serves() {
     let (mut world, away, end) = one_is_left_behind(SMALL);
     let leader = world.leader(0).expect("a leader");
     world.replace_disk(away);
-    let name = Name {
-        group: 0,
-        kind: FileKind::Chapter,
-        number: 3,
-    };
+    let name = chapter_name(0, 3);
     assert!(world.stores[leader as usize - 1].edit(name, |bytes| bytes[100] ^= 1));
     world.start(away);
     let end = add_until_installed(&mut world, away, end);
@@ -318,10 +296,8 @@ fn no_more_is_moved_than_the_rate_and_nothing_is_kept_for_ever() {
     let (mut world, away, end) = one_is_left_behind(slow);
     world.replace_disk(away);
     world.start(away);
-    let (from, before) = (
-        world.now(),
-        world.shard(away).maintenance_counts().fetched_bytes,
-    );
+    let from = world.now();
+    let before = world.shard(away).maintenance_counts().fetched_bytes;
     world.run_for(2 * SECOND);
     let moved = world.shard(away).maintenance_counts().fetched_bytes - before;
     let seconds = (world.now() - from) / SECOND + 1;
@@ -335,9 +311,8 @@ fn no_more_is_moved_than_the_rate_and_nothing_is_kept_for_ever() {
     world.run_for(2 * shard::limits::PIN_NS);
     for node in 1..=3 {
         assert_eq!(world.shard(node).transfers_open(), (0, 0));
-        let names = world.stores[node as usize - 1].names();
-        let snapshots = names.iter().filter(|name| name.kind == FileKind::Snapshot);
-        assert_eq!(snapshots.count(), 1, "node {node}: {names:?}");
+        let names = world.files(node, FileKind::Snapshot);
+        assert_eq!(names.len(), 1, "node {node}: {names:?}");
     }
 }
 

@@ -10,7 +10,7 @@ use crate::tally::{ADD, SITES};
 use crate::world::{ELECTION_NS, SECOND, World};
 
 /// Returns a cluster of three nodes in which node 1, the preferred leader, leads.
-fn led_by_the_first() -> World {
+pub(crate) fn led_by_the_first() -> World {
     let mut world = World::new(3, 1);
     world.elect();
     world.run_for(3 * SECOND);
@@ -18,7 +18,7 @@ fn led_by_the_first() -> World {
     world
 }
 
-fn transfers(world: &World) -> u64 {
+pub(crate) fn transfers(world: &World) -> u64 {
     let counts = (1..=3).map(|node| world.shard(node).counts().transfers);
     counts.sum()
 }

@@ -55,7 +55,7 @@ fn the_mutant_that_waits_for_a_command_leaves_the_machines_behind() {
 }
 
 fn restart_all(world: &mut World, formatted_at: u8) {
-    (1..=3).for_each(|node| world.kill(node, Crash::Everything));
+    world.kill_all(Crash::Everything);
     for node in 1..=3 {
         world.start(node);
         world.shard_mut(node).hold_level(formatted_at);

@@ -18,9 +18,9 @@ fn move_folder(world: &World, node: u32) {
 fn a_cluster_goes_on_whichever_of_its_folders_were_moved() {
     for (nodes, moved) in [(3, 1), (3, 2), (3, 3), (2, 1), (5, 3), (5, 4)] {
         let mut world = filled(nodes, 4);
-        (1..=nodes).for_each(|node| world.kill(node, Crash::Everything));
+        world.kill_all(Crash::Everything);
         (1..=moved).for_each(|node| move_folder(&world, node));
-        (1..=nodes).for_each(|node| world.start(node));
+        world.start_all();
         continues_with(&mut world, 4);
         world.run_until(10 * SECOND, "all count again", |world| {
             (1..=nodes).all(|node| world.shard(node).remembers_all())
@@ -39,11 +39,11 @@ fn old_copies_on_a_majority_never_win_against_a_node_that_has_more() {
         world.add(0, &payload(4));
         world.settle(0);
         world.run_for(delay);
-        (1..=3).for_each(|node| world.kill(node, Crash::Everything));
+        world.kill_all(Crash::Everything);
         for (disk, (slots, marks)) in world.disks.iter().zip(copies) {
             disk.exchange_all(slots, marks);
         }
-        (1..=3).for_each(|node| world.start(node));
+        world.start_all();
         world.run_for(10 * SECOND);
         match world.leader(0) {
             Some(_) => continues_with(&mut world, 5),

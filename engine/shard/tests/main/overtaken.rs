@@ -57,8 +57,7 @@ fn what_a_fetched_state_overtook_does_not_come_back() {
         });
         let given = world.shard(leader).replicas()[0].raft.first_index();
         assert!(given.0 > 31 && given.0 < stale, "{given:?}, {stale}");
-        world.kill(leader, Crash::Everything);
-        world.start(leader);
+        world.restart(leader, Crash::Everything);
         assert!(begins(&world, leader) > 31, "what was never agreed is back");
         add_many(&mut world, end..end + 5, BYTES);
         settled(&mut world, end + 5);

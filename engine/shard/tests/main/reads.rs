@@ -25,10 +25,7 @@ pub(crate) fn connect(world: &World, node: u32) -> ConnectionId {
 }
 
 pub(crate) fn client(world: &World) -> WireEnd {
-    WireEnd {
-        wire: world.wire.clone(),
-        node: CLIENT,
-    }
+    world.wire.end(CLIENT)
 }
 
 pub(crate) fn send(world: &World, connection: ConnectionId, head: &RequestHead, body: &[u8]) {
@@ -61,9 +58,8 @@ pub(crate) fn endless(mut world: World) -> (World, u32) {
 }
 
 pub(crate) fn answer(world: &mut World, id: u64) -> (Status, u64, Vec<u8>) {
-    world.run_until(SECOND, "an answer", |world| world.reply(id).is_some());
-    let (head, body) = world.reply(id).expect("just seen");
-    (head.status, head.index, body.clone())
+    let (head, body) = world.await_reply(SECOND, id);
+    (head.status, head.index, body)
 }
 
 #[test]
@@ -219,12 +215,8 @@ fn pipelined_reads_wait_for_memory_and_are_all_answered() {
         assert!(world.shard(leader).reads_open().1 <= READ_QUEUE_BYTES_MAX + (8 << 10));
         world.replies.len() == 41
     });
-    assert!(
-        world
-            .replies
-            .iter()
-            .all(|(head, _)| head.status == Status::Ok)
-    );
+    let mut replies = world.replies.iter();
+    assert!(replies.all(|(head, _)| head.status == Status::Ok));
     assert_eq!(world.shard(leader).reply_counts().deaf, 0);
 }
 

@@ -3,28 +3,27 @@
 
 use net::request::Status;
 
+use crate::leadership::led_by_the_first;
 use crate::sealed_segments::TINY;
 use crate::snapshots::{SMALL, noise, payload};
-use crate::tally::{ADD, let_wait};
+use crate::tally::{ADD, WAITING_MAX};
 use crate::world::{SECOND, World};
 
-fn status_of(world: &mut World, node: u32, group: u64, operation: u8, payload: &[u8]) -> Status {
-    let id = world.ask(node, group, operation, payload, false);
-    world.run_until(SECOND, "an answer", |world| world.reply(id).is_some());
-    world.reply(id).expect("just seen").0.status
+/// Sends a request, and checks the status of its reply.
+#[track_caller]
+fn check(world: &mut World, node: u32, group: u64, operation: u8, body: &[u8], status: Status) {
+    let id = world.ask(node, group, operation, body, false);
+    assert_eq!(world.await_reply(SECOND, id).0.status, status);
 }
 
 #[test]
 fn each_wrong_request_has_its_own_answer() {
     let mut world = World::new(1, 2);
     world.elect();
-    assert_eq!(status_of(&mut world, 1, 9, ADD, b"x"), Status::UnknownGroup);
-    assert_eq!(status_of(&mut world, 1, 0, ADD, b""), Status::Malformed);
-    assert_eq!(
-        status_of(&mut world, 1, 0, 77, b"x"),
-        Status::UnknownOperation
-    );
-    assert_eq!(status_of(&mut world, 1, 1, ADD, b"x"), Status::Ok);
+    check(&mut world, 1, 9, ADD, b"x", Status::UnknownGroup);
+    check(&mut world, 1, 0, ADD, b"", Status::Malformed);
+    check(&mut world, 1, 0, 77, b"x", Status::UnknownOperation);
+    check(&mut world, 1, 1, ADD, b"x", Status::Ok);
 }
 
 #[test]
@@ -36,14 +35,8 @@ fn only_a_leader_says_that_an_operation_is_unknown() {
     world.kill(emptied, wal::device::memory::Crash::Everything);
     world.replace_disk(emptied);
     world.start(emptied);
-    assert_eq!(
-        status_of(&mut world, emptied, 0, 77, b"x"),
-        Status::NotLeader
-    );
-    assert_eq!(
-        status_of(&mut world, leader, 0, 77, b"x"),
-        Status::UnknownOperation
-    );
+    check(&mut world, emptied, 0, 77, b"x", Status::NotLeader);
+    check(&mut world, leader, 0, 77, b"x", Status::UnknownOperation);
 }
 
 #[test]
@@ -55,26 +48,17 @@ fn a_full_disk_refuses_and_recovers_without_a_restart() {
     let in_doubt = loop {
         let id = world.ask(1, 0, ADD, &noise(7, 60_000), false);
         world.run_for(SECOND / 5);
-        match world.reply(id).map(|(head, _)| head.status) {
+        match world.status(id) {
             Some(Status::Ok) => acknowledged += 1,
             None => break id,
             other => panic!("{other:?}"),
         }
         assert!(acknowledged < 400, "two segments are never full");
     };
-    assert_eq!(
-        status_of(&mut world, 1, 0, ADD, b"more"),
-        Status::StorageFull
-    );
+    check(&mut world, 1, 0, ADD, b"more", Status::StorageFull);
     world.disks[0].set_slots_max(None);
-    world.run_until(2 * SECOND, "the one in doubt", |world| {
-        world.reply(in_doubt).is_some()
-    });
-    assert_eq!(
-        world.reply(in_doubt).expect("just seen").0.status,
-        Status::Ok
-    );
-    assert_eq!(status_of(&mut world, 1, 0, ADD, &[8; 60_000]), Status::Ok);
+    assert_eq!(world.await_reply(2 * SECOND, in_doubt).0.status, Status::Ok);
+    check(&mut world, 1, 0, ADD, &[8; 60_000], Status::Ok);
     assert_eq!(
         world.settle(0).len(),
         acknowledged + 2,
@@ -96,7 +80,7 @@ fn a_log_that_waits_for_files_in_the_making_makes_clients_wait_and_refuses_none(
         let is_over = |world: &World| ids.iter().all(|id| world.reply(*id).is_some());
         world.run_until(60 * SECOND, "answers", is_over);
         for id in ids {
-            let status = world.reply(id).expect("just seen").0.status;
+            let status = world.status(id).expect("just seen");
             assert_eq!(status, Status::Ok);
         }
     };
@@ -111,7 +95,7 @@ fn a_log_that_waits_for_files_in_the_making_makes_clients_wait_and_refuses_none(
         let id = world.ask(1, 0, ADD, &payload(number, 30_000), false);
         // The request that filled the log gets no reply, because its outcome is still open.
         world.run_for(SECOND);
-        let status = world.reply(id).map(|(head, _)| head.status);
+        let status = world.status(id);
         status == Some(Status::StorageFull)
     });
     assert!(refused, "a log holds no more than this");
@@ -132,12 +116,12 @@ fn requests_wait_for_a_chapter_and_are_told_when_none_comes() {
         world.run_for(SECOND / 200);
         id
     };
-    let status = |world: &World, id: &u64| world.reply(*id).map(|(head, _)| head.status);
+
     // The second limit is smaller than a chapter, and requests must still get through.
     for most in [40, 8] {
-        let_wait(most);
+        WAITING_MAX.set(most);
         let ids: Vec<u64> = (0..100).map(|_| ask(&mut world)).collect();
-        let answered = ids.iter().filter(|id| status(&world, id).is_some());
+        let answered = ids.iter().filter(|id| world.reply(**id).is_some());
         let answered = answered.count() as u64;
         assert!(
             answered <= most.max(24),
@@ -145,35 +129,32 @@ fn requests_wait_for_a_chapter_and_are_told_when_none_comes() {
         );
         let is_over = |world: &World| ids.iter().all(|id| world.reply(*id).is_some());
         world.run_until(60 * SECOND, "answers", is_over);
-        let is_taken = |id: &u64| status(&world, id) == Some(Status::Ok);
+        let is_taken = |id: &u64| world.status(*id) == Some(Status::Ok);
         assert!(ids.iter().all(is_taken), "none is refused");
     }
     world.stores[0].set_full(true);
     let is_told = (0..100).any(|_| {
         let id = ask(&mut world);
         world.run_for(SECOND / 4);
-        status(&world, &id) == Some(Status::Busy)
+        world.status(id) == Some(Status::Busy)
     });
     assert!(is_told, "no chapter comes, and nobody says so");
     world.stores[0].set_full(false);
     world.run_for(5 * SECOND);
     let id = ask(&mut world);
     world.run_until(10 * SECOND, "an answer", |world| world.reply(id).is_some());
-    assert_eq!(status(&world, &id), Some(Status::Ok));
+    assert_eq!(world.status(id), Some(Status::Ok));
 }
 
 #[test]
 fn a_leader_with_a_full_disk_hands_over_and_is_given_nothing_back_while_it_is_full() {
-    let mut world = World::new(3, 1);
-    world.elect();
-    world.run_for(3 * SECOND);
-    assert_eq!(world.leader(0), Some(1), "the layout's choice");
+    let mut world = led_by_the_first();
     world.disks[0].set_slots_max(Some(2));
     let (mut acknowledged, mut tries) = (0, 0);
     while world.leader(0) == Some(1) {
         let id = world.ask(1, 0, ADD, &noise(7, 60_000), false);
         world.run_for(SECOND / 5);
-        let status = world.reply(id).map(|(head, _)| head.status);
+        let status = world.status(id);
         acknowledged += usize::from(status == Some(Status::Ok));
         tries += 1;
         assert!(tries < 400, "it holds on to what it cannot serve");
@@ -220,15 +201,9 @@ fn no_operation_is_unknown_to_a_new_group_before_it_has_its_level() {
     world.kill(3, wal::device::memory::Crash::Everything);
     let leader = world.elect();
     world.add(0, b"x");
-    assert_eq!(
-        status_of(&mut world, leader, 0, 77, b"x"),
-        Status::Unavailable
-    );
+    check(&mut world, leader, 0, 77, b"x", Status::Unavailable);
     world.start(3);
     world.run_for(2 * SECOND);
     let leader = world.elect();
-    assert_eq!(
-        status_of(&mut world, leader, 0, 77, b"x"),
-        Status::UnknownOperation
-    );
+    check(&mut world, leader, 0, 77, b"x", Status::UnknownOperation);
 }

@@ -13,16 +13,12 @@ use crate::world::{SECOND, Terms, World};
 /// Returns a cluster of three nodes that take no snapshots and scrub their logs at one megabyte per
 /// second.
 fn plain() -> World {
-    scrubbed(World::new(3, 2))
+    scrubbing(World::new(3, 2), 12)
 }
 
 /// Returns a cluster of scrubbing nodes with snapshots, chapters and small logs.
 fn with_snapshots(nodes: u32) -> World {
-    scrubbed(World::with(nodes, 2, SMALL))
-}
-
-fn scrubbed(world: World) -> World {
-    scrubbing(world, 12)
+    scrubbing(World::with(nodes, 2, SMALL), 12)
 }
 
 /// Flips a bit inside a payload if `before` is 0, and otherwise `before` bytes ahead of the
@@ -55,8 +51,7 @@ fn starts_sound(world: &mut World) {
 /// writes.
 fn starts_whole(world: &mut World) {
     for node in 1..=world.disks.len() as u32 {
-        world.kill(node, Crash::Nothing);
-        world.start(node);
+        world.restart(node, Crash::Nothing);
         assert!(is_whole(world, node));
     }
     world.elect();
@@ -86,7 +81,7 @@ fn an_entry_that_is_corrupt_is_asked_of_a_peer_and_written_where_it_lies() {
 
 #[test]
 fn what_is_still_in_memory_is_asked_of_nobody() {
-    let mut world = scrubbed(World::new(1, 2));
+    let mut world = scrubbing(World::new(1, 2), 12);
     corrupt(&world.disks[0], 11, 0);
     wait_for_repair(&mut world, 1, 1);
     assert_eq!(world.shard(1).maintenance_counts().entries_refetched, 0);
@@ -164,8 +159,7 @@ fn a_crash_at_any_moment_of_a_repair_leaves_the_damage_or_nothing() {
             world.shard(3).damage_found() > 0
         });
         world.run_for(delay * 100_000);
-        world.kill(3, Crash::Seeded(delay));
-        world.start(3);
+        world.restart(3, Crash::Seeded(delay));
         if is_whole(&world, 3) {
             repaired += 1;
         } else {
@@ -192,8 +186,7 @@ fn sealing_waits_for_the_repair_and_leaves_nothing_out() {
     let mut world = World::retention(3, 1, terms, Some(TINY), None);
     world.scrub = 256 << 10;
     for node in 1..=3 {
-        world.kill(node, Crash::Everything);
-        world.start(node);
+        world.restart(node, Crash::Everything);
     }
     world.elect();
     add_many(&mut world, 0..60, 50_000);

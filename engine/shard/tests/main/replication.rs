@@ -2,6 +2,7 @@
 
 use net::request::Status;
 
+use crate::leadership::transfers;
 use crate::tally::{ADD, LOOK};
 use crate::world::{ELECTION_NS, SECOND, World};
 
@@ -12,13 +13,8 @@ fn an_acknowledged_command_is_on_every_replica() {
     for number in 0..20u8 {
         world.add(0, &[number; 100]);
     }
-    let payloads = world.settle(0);
-    assert_eq!(
-        payloads,
-        (0..20u8)
-            .map(|number| vec![number; 100])
-            .collect::<Vec<_>>()
-    );
+    let expected: Vec<_> = (0..20u8).map(|number| vec![number; 100]).collect();
+    assert_eq!(world.settle(0), expected);
 }
 
 #[test]
@@ -54,16 +50,12 @@ fn a_late_node_gets_its_leaders_soon_evenly_and_not_all_at_once() {
     world.elect();
     world.start(3);
     let from = world.now();
-    let moved = |world: &World| -> u64 {
-        (1..=3)
-            .map(|node| world.shard(node).counts().transfers)
-            .sum()
-    };
-    let mut before = moved(&world);
+
+    let mut before = transfers(&world);
     while world.now() < from + 5 * SECOND {
         // In one heartbeat, each of the two other nodes may transfer a hundredth of the groups.
         world.run_for(ELECTION_NS / 6);
-        let after = moved(&world);
+        let after = transfers(&world);
         assert!(
             after - before <= 2 * GROUPS / 100,
             "{} at once",
@@ -102,8 +94,7 @@ fn a_follower_refuses_and_names_the_leader() {
     let leader = world.elect();
     let follower = leader % 3 + 1;
     let id = world.ask(follower, 0, ADD, b"x", false);
-    world.run_until(SECOND, "a refusal", |world| world.reply(id).is_some());
-    let (head, _) = world.reply(id).expect("just seen");
+    let (head, _) = world.await_reply(SECOND, id);
     assert_eq!((head.status, head.leader), (Status::NotLeader, leader));
 }
 
@@ -130,7 +121,7 @@ fn a_leader_that_is_cut_off_answers_no_linearizable_read() {
     }
     let id = world.ask(leader, 0, LOOK, &[], false);
     world.run_for(4 * ELECTION_NS);
-    let answer = world.reply(id).map(|(head, _)| head.status);
+    let answer = world.status(id);
     assert_ne!(answer, Some(Status::Ok));
 }
 
@@ -204,13 +195,8 @@ fn a_request_in_the_log_of_a_deposed_leader_is_in_doubt() {
         world.wire.cut(leader, other);
     }
     let id = world.ask(leader, 0, ADD, b"in doubt", false);
-    world.run_until(10 * SECOND, "it steps down", |world| {
-        world.reply(id).is_some()
-    });
-    assert_eq!(
-        world.reply(id).expect("just seen").0.status,
-        Status::Unavailable
-    );
+    let (head, _) = world.await_reply(10 * SECOND, id);
+    assert_eq!(head.status, Status::Unavailable);
 }
 
 #[test]

@@ -41,11 +41,6 @@ fn flip(world: &World, node: u32, name: Name) {
     assert!(world.stores[node as usize - 1].edit(name, |bytes| bytes[20] ^= 1));
 }
 
-fn first_of(world: &World, kind: FileKind) -> Name {
-    let mut names = world.stores[0].names().into_iter();
-    names.find(|name| name.kind == kind).expect("there is one")
-}
-
 fn report(world: &World, node: u32) -> CoreReport {
     let mut report = CoreReport::default();
     world.shard(node).report(&mut report, Time(world.now()), 0);
@@ -83,8 +78,7 @@ fn three_nodes_with_different_bad_chapters_fetch_only_these() {
         assert_eq!((counts.chapters_repaired, counts.installs), (1, 0));
         assert!(counts.fetched_bytes < 2 * chapter_bytes, "{counts:?}");
         assert!(world.shard(node).faults().is_empty());
-        world.kill(node, Crash::Everything);
-        world.start(node);
+        world.restart(node, Crash::Everything);
         assert!(world.shard(node).faults().is_empty());
     }
     world.run_for(SECOND);
@@ -107,8 +101,7 @@ fn a_crash_at_any_moment_of_the_repair_loses_nothing() {
     for crash in 0..20 {
         world.run_for(crash * 150_000);
         for node in 1..=3 {
-            world.kill(node, Crash::Seeded(crash));
-            world.start(node);
+            world.restart(node, Crash::Seeded(crash));
         }
     }
     goes_on(&mut world);
@@ -117,11 +110,11 @@ fn a_crash_at_any_moment_of_the_repair_loses_nothing() {
 #[test]
 fn the_last_copy_of_a_chapter_is_fetched_from_a_node_whose_snapshot_is_damaged() {
     let mut world = stopped(3);
-    flip(&world, 1, first_of(&world, FileKind::Snapshot));
+    flip(&world, 1, world.files(1, FileKind::Snapshot)[0]);
     flip(&world, 2, chapter_name(0, 1));
     assert!(world.stores[2].lose(chapter_name(0, 1)));
     flip(&world, 3, chapter_name(0, 2));
-    (1..=3).for_each(|node| world.start(node));
+    world.start_all();
     goes_on(&mut world);
 }
 
@@ -139,7 +132,7 @@ fn a_node_with_a_bad_chapter_that_also_lags_gets_the_newer_state() {
 fn a_lone_node_keeps_all_files_until_the_damaged_one_is_put_back() {
     for kind in [FileKind::Chapter, FileKind::Snapshot, FileKind::Manifest] {
         let mut world = stopped(1);
-        let (name, names) = (first_of(&world, kind), world.stores[0].names());
+        let (name, names) = (world.files(1, kind)[0], world.stores[0].names());
         flip(&world, 1, name);
         world.start(1);
         world.run_for(STRAYS_NS + SECOND);
@@ -148,8 +141,7 @@ fn a_lone_node_keeps_all_files_until_the_damaged_one_is_put_back() {
         assert!(damaged.is_failure);
         assert!(kind != FileKind::Chapter || damaged.text.contains(&name.to_string()));
         let id = world.ask(1, 0, ADD, b"refused", false);
-        world.run_until(SECOND, "an answer", |world| world.reply(id).is_some());
-        let status = world.reply(id).expect("just seen").0.status;
+        let status = world.await_reply(SECOND, id).0.status;
         assert!(matches!(status, Status::Unavailable | Status::NotLeader));
         world.kill(1, Crash::Everything);
         flip(&world, 1, name);
@@ -172,8 +164,7 @@ fn a_log_that_reaches_back_rebuilds_a_chapter_that_nobody_has() {
     world.start(1);
     goes_on(&mut world);
     world.run_for(STRAYS_NS + SECOND);
-    world.kill(1, Crash::Everything);
-    world.start(1);
+    world.restart(1, Crash::Everything);
     assert!(world.shard(1).faults().is_empty());
     world.elect();
     world.run_for(SECOND);

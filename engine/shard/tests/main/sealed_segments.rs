@@ -58,14 +58,6 @@ pub(crate) fn is_without_gap(found: &[u32]) -> bool {
         && found.first().is_none_or(|first| *first == 0)
 }
 
-fn sealed_files(world: &World, node: u32) -> usize {
-    let names = world.stores[node as usize - 1].names();
-    names
-        .iter()
-        .filter(|name| name.kind == FileKind::Sealed)
-        .count()
-}
-
 #[test]
 fn what_the_log_gives_up_is_in_sealed_files_that_are_the_same_after_a_restart() {
     let mut world = World::retention(3, 2, SMALL, Some(TINY), None);
@@ -83,10 +75,9 @@ fn what_the_log_gives_up_is_in_sealed_files_that_are_the_same_after_a_restart() 
         assert_eq!((counts.seal_failures, counts.unsealable_entries), (0, 0));
         let before = whole_history(&world, node, 0);
         assert!(before.len() > 20 && is_without_gap(&before), "{before:?}");
-        let files = sealed_files(&world, node);
-        world.kill(node, Crash::Nothing);
-        world.start(node);
-        assert_eq!(sealed_files(&world, node), files);
+        let files = world.files(node, FileKind::Sealed).len();
+        world.restart(node, Crash::Nothing);
+        assert_eq!(world.files(node, FileKind::Sealed).len(), files);
         assert_eq!(whole_history(&world, node, 0), before);
         world.elect();
     }
@@ -109,8 +100,7 @@ fn a_crash_at_any_step_of_sealing_leaves_each_entry_in_the_log_or_in_a_file() {
                 added += 1;
             }
             sealed += world.shard(1).seal_counts().sealed_files;
-            world.kill(1, Crash::Seeded(seed * 1000 + crash));
-            world.start(1);
+            world.restart(1, Crash::Seeded(seed * 1000 + crash));
             assert!(
                 world.shard(1).faults().is_empty(),
                 "{:?}",
@@ -179,11 +169,7 @@ fn a_damaged_sealed_file_is_named_and_the_others_serve() {
     world.elect();
     add_many(&mut world, 0..120, 50_000);
     world.run_for(SECOND);
-    let names = world.stores[0].names();
-    let name = *names
-        .iter()
-        .find(|name| name.kind == FileKind::Sealed)
-        .expect("one");
+    let name = world.files(1, FileKind::Sealed)[0];
     world.kill(1, Crash::Nothing);
     world.stores[0].edit(name, |bytes| bytes[20] ^= 1);
     world.start(1);
@@ -250,7 +236,7 @@ fn a_log_that_is_full_since_the_store_takes_nothing_goes_on_when_it_does() {
                     break;
                 }
             }
-            let status = world.reply(id).map(|(head, _)| head.status);
+            let status = world.status(id);
             if status == Some(Status::StorageFull) {
                 refused += 1;
                 continue;

@@ -75,11 +75,11 @@ impl Group {
         verdict(&reply).expect("a verdict").2
     }
 
-    fn knows(&self, client: u128) -> bool {
+    fn session_of(&self, client: u128) -> Vec<u8> {
         let mut reply = Vec::new();
         self.machine
             .query(SESSION_OF, &client.to_le_bytes(), &mut reply);
-        !reply.is_empty()
+        reply
     }
 
     fn count(&self) -> u64 {
@@ -185,7 +185,9 @@ fn a_flood_from_one_origin_pushes_out_its_own_sessions() {
     for (client, &session) in (1..).zip(&quiet) {
         assert_eq!(group.outcome(client, session, 2), Outcome::Done, "{client}");
     }
-    let left = (1000..3000).filter(|&client| group.knows(client)).count();
+    let left = (1000..3000)
+        .filter(|&client| !group.session_of(client).is_empty())
+        .count();
     let share = (SESSIONS_MAX - quiet.len()) / 2;
     assert!((share - 1..=share).contains(&left), "{left} of {share}");
 }
@@ -320,23 +322,17 @@ fn what_is_no_list_of_batches_is_not_admitted() {
 #[test]
 fn a_session_is_found_by_its_client() {
     let mut group = Group::new(true);
-    let ask = |group: &Group, client: u128| {
-        let mut reply = Vec::new();
-        group
-            .machine
-            .query(SESSION_OF, &client.to_le_bytes(), &mut reply);
-        reply
-    };
-    assert!(ask(&group, 4).is_empty());
+
+    assert!(group.session_of(4).is_empty());
     let session = group.register(4);
     group.add(4, session, 9);
     assert_eq!(
-        ask(&group, 4),
+        group.session_of(4),
         [1_u32, 9, 0, 0].map(u32::to_le_bytes).concat()
     );
     group.register_from(0x7f00_0001, 5);
     assert_eq!(
-        ask(&group, 5),
+        group.session_of(5),
         [2_u32, 0, 0x7f00_0001, 0].map(u32::to_le_bytes).concat()
     );
 }
@@ -419,6 +415,26 @@ fn restored_from(whole: &[u8], cut: usize, registers: bool) -> Sessions<Kept> {
     restored
 }
 
+/// Applies a command whose time equals its index, and returns the reply.
+fn apply_at(
+    machine: &mut Sessions<Kept>,
+    index: u64,
+    client: u128,
+    number: u64,
+    operation: u8,
+    payload: &[u8],
+) -> Vec<u8> {
+    let command = Command {
+        index: Index(index),
+        time: index,
+        operation,
+        payload,
+    };
+    let mut reply = Vec::new();
+    machine.apply_for(Asker { client, number }, command, &mut reply);
+    reply
+}
+
 fn snapshot(machine: &mut Sessions<Kept>, budget: usize) -> Vec<u8> {
     assert!(machine.begin_snapshot());
     let mut snapshot = Vec::new();
@@ -432,15 +448,7 @@ fn a_snapshot_brings_every_session_back() {
     let mut index = 0;
     let mut apply = |machine: &mut Sessions<Kept>, client, number, operation, payload: &[u8]| {
         index += 1;
-        let mut reply = Vec::new();
-        let command = Command {
-            index: Index(index),
-            time: index,
-            operation,
-            payload,
-        };
-        machine.apply_for(Asker { client, number }, command, &mut reply);
-        reply
+        apply_at(machine, index, client, number, operation, payload)
     };
     for client in 1..=40 {
         let origin = (client as u32 % 5).to_le_bytes();
@@ -476,15 +484,8 @@ fn a_snapshot_brings_back_what_was_forgotten() {
     let mut outcome = |machine: &mut Sessions<Kept>, origin: u32, session: u32| {
         index += 1;
         let payload = [&body(&[1])[..], &origin.to_le_bytes()].concat();
-        let command = Command {
-            index: Index(index),
-            time: index,
-            operation: 252,
-            payload: &payload,
-        };
         let (client, number) = (session.into(), number(session, 1));
-        let mut reply = Vec::new();
-        machine.apply_for(Asker { client, number }, command, &mut reply);
+        let reply = apply_at(machine, index, client, number, 252, &payload);
         verdict(&reply).expect("a verdict").2
     };
     for session in 1..=3 * SESSIONS_MAX as u32 {
@@ -515,14 +516,7 @@ fn a_snapshot_brings_back_what_was_forgotten() {
 #[test]
 fn a_snapshot_without_origins_is_read() {
     let mut machine = Sessions::new(Kept::default(), ONCE, true);
-    let command = Command {
-        index: Index(1),
-        time: 1,
-        operation: REGISTER,
-        payload: &[],
-    };
-    let (client, number) = (5, 0);
-    machine.apply_for(Asker { client, number }, command, &mut Vec::new());
+    apply_at(&mut machine, 1, 5, 0, REGISTER, &[]);
     let mut bytes = snapshot(&mut machine, 1 << 20);
     bytes[4] = 1;
     let mut restored = Sessions::new(Kept::default(), ONCE, true);
@@ -540,15 +534,8 @@ fn a_snapshot_without_origins_is_read() {
 fn a_snapshot_that_knew_one_floor_is_read() {
     let mut machine = Sessions::new(Kept::default(), ONCE, true);
     for at in 1..=258_u64 {
-        let origin = (at % 3) as u32;
-        let command = Command {
-            index: Index(at),
-            time: at,
-            operation: REGISTER,
-            payload: &origin.to_le_bytes(),
-        };
-        let (client, number) = (u128::from(at), 0);
-        machine.apply_for(Asker { client, number }, command, &mut Vec::new());
+        let origin = ((at % 3) as u32).to_le_bytes();
+        apply_at(&mut machine, at, at.into(), 0, REGISTER, &origin);
     }
     let mut bytes = snapshot(&mut machine, 1 << 20);
     bytes[4] = 2;
@@ -582,20 +569,7 @@ fn a_snapshot_that_knew_one_floor_is_read() {
 #[test]
 fn a_damaged_snapshot_is_refused() {
     let mut machine = Sessions::new(Kept::default(), ONCE, true);
-    let command = Command {
-        index: Index(1),
-        time: 1,
-        operation: REGISTER,
-        payload: &[1, 0, 0, 127],
-    };
-    machine.apply_for(
-        Asker {
-            client: 5,
-            number: 0,
-        },
-        command,
-        &mut Vec::new(),
-    );
+    apply_at(&mut machine, 1, 5, 0, REGISTER, &[1, 0, 0, 127]);
     let whole = snapshot(&mut machine, 1 << 20);
     assert_eq!(
         whole[..whole.len() - 8],

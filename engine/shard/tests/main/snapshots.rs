@@ -10,7 +10,7 @@ use shard::setup::RetentionOptions;
 use wal::archive::FileKind;
 use wal::device::memory::Crash;
 
-use crate::tally::{OVERTAKING, be_older, let_wait};
+use crate::tally::{IS_OLDER, OVERTAKING, WAITING_MAX};
 use crate::world::{SECOND, Terms, World};
 
 /// The settings for a cluster with a small log, frequent snapshots and small chapters.
@@ -84,12 +84,7 @@ fn a_run_of_many_times_the_log_goes_on_and_its_space_comes_back() {
             let counts = world.shard(node).maintenance_counts();
             assert!(counts.snapshots > 10 && counts.chapters > 10, "{counts:?}");
             assert!(world.shard(node).log_bytes() <= limit * 3 / 4);
-            let store = &world.stores[node as usize - 1];
-            let snapshots = store
-                .names()
-                .iter()
-                .filter(|name| name.kind == FileKind::Snapshot)
-                .count();
+            let snapshots = world.files(node, FileKind::Snapshot).len();
             assert_eq!(snapshots, 1, "older snapshots are removed");
         }
     }
@@ -101,9 +96,7 @@ fn a_restart_reads_the_snapshot_the_chapters_and_the_tail() {
     world.elect();
     add_many(&mut world, 0..300, 3_000);
     let before = numbers(&world.settle(0));
-    for node in 1..=3 {
-        world.kill(node, Crash::Nothing);
-    }
+    world.kill_all(Crash::Nothing);
     for node in 1..=3 {
         world.start(node);
         assert!(world.shard(node).faults().is_empty());
@@ -147,8 +140,7 @@ fn a_restart_takes_over_the_chapters_after_the_snapshot_up_to_a_damaged_one() {
         add_many(&mut world, 100..200, 1_000);
         world.run_for(STRAYS_NS + SECOND);
         assert!(world.shard(1).maintenance_counts().snapshots > 0);
-        world.kill(1, Crash::Nothing);
-        world.start(1);
+        world.restart(1, Crash::Nothing);
         assert!(world.shard(1).faults().is_empty());
         world.elect();
         add_many(&mut world, 200..201, 100);
@@ -159,15 +151,14 @@ fn a_restart_takes_over_the_chapters_after_the_snapshot_up_to_a_damaged_one() {
 #[test]
 fn chapters_are_made_during_a_snapshot() {
     for most in [10_000, 40] {
-        let_wait(most);
+        WAITING_MAX.set(most);
         let mut world = World::with(1, 1, SMALL);
         for life in 1..=8 {
             world.elect();
             world.stores[0].set_latency_ns(SECOND / 100, SECOND / 50);
             add_many(&mut world, (life - 1) * 70..life * 70, 3_000);
             assert_eq!(numbers(&world.settle(0)), count_to(life * 70));
-            world.kill(1, Crash::Nothing);
-            world.start(1);
+            world.restart(1, Crash::Nothing);
             assert!(world.shard(1).faults().is_empty());
         }
         assert!(OVERTAKING.take() > 0);
@@ -188,8 +179,7 @@ fn a_crash_at_any_step_of_snapshots_manifests_and_removals_loses_nothing() {
                 world.add(0, &payload(added, 9_000));
                 added += 1;
             }
-            world.kill(1, Crash::Seeded(seed * 1000 + crash));
-            world.start(1);
+            world.restart(1, Crash::Seeded(seed * 1000 + crash));
             let faults = world.shard(1).faults();
             assert!(faults.is_empty(), "seed {seed}, crash {crash}: {faults:?}");
             world.elect();
@@ -199,8 +189,8 @@ fn a_crash_at_any_step_of_snapshots_manifests_and_removals_loses_nothing() {
             assert_eq!(found, count_to(added), "seed {seed}, crash {crash}");
         }
         world.run_for(90 * SECOND);
-        let (snapshots, manifests) = count_files(&world, 1);
-        assert_eq!((snapshots, manifests), (1, 1), "nothing is left behind");
+        let left = [FileKind::Snapshot, FileKind::Manifest].map(|kind| world.files(1, kind).len());
+        assert_eq!(left, [1, 1], "nothing is left behind");
         assert!(world.shard(1).maintenance_counts().archive_failures == 0);
     }
 }
@@ -212,12 +202,11 @@ fn a_state_of_another_version_is_refused_and_kept() {
     let mut world = World::with(1, 1, SMALL);
     world.elect();
     add_many(&mut world, 0..200, 9_000);
-    world.kill(1, Crash::Everything);
-    world.start(1);
+    world.restart(1, Crash::Everything);
     world.run_for(90 * SECOND);
     let names = world.stores[0].names();
     world.kill(1, Crash::Everything);
-    be_older(true);
+    IS_OLDER.set(true);
     for _ in 0..2 {
         let refused = world.try_start(1).err();
         let is_named = |fault: &Fault| fault.why == FaultKind::Machine(RestoreError::Version(9));
@@ -228,18 +217,12 @@ fn a_state_of_another_version_is_refused_and_kept() {
         assert_eq!(world.stores[0].names(), names, "nothing is gone");
         world.disks[0].crash(Crash::Everything);
     }
-    be_older(false);
+    IS_OLDER.set(false);
     world.start(1);
     assert!(world.shard(1).faults().is_empty());
     world.elect();
     world.add(0, &payload(200, 9_000));
     assert_eq!(numbers(&world.settle(0)), count_to(201));
-}
-
-fn count_files(world: &World, node: u32) -> (usize, usize) {
-    let names = world.stores[node as usize - 1].names();
-    let count = |kind| names.iter().filter(|name| name.kind == kind).count();
-    (count(FileKind::Snapshot), count(FileKind::Manifest))
 }
 
 #[test]
@@ -261,8 +244,7 @@ fn what_the_disk_refuses_is_made_anew() {
     world.run_for(SECOND);
     let counts = world.shard(1).maintenance_counts();
     assert!(counts.snapshots > before.snapshots, "{counts:?}");
-    world.kill(1, Crash::Everything);
-    world.start(1);
+    world.restart(1, Crash::Everything);
     assert!(world.shard(1).faults().is_empty());
     world.elect();
     add_many(&mut world, 400..401, 9_000);
@@ -271,14 +253,9 @@ fn what_the_disk_refuses_is_made_anew() {
 
 #[test]
 fn a_machine_without_snapshots_keeps_its_log() {
-    let mut world = World::with(
-        1,
-        1,
-        Terms {
-            chapter: 0,
-            ..SMALL
-        },
-    );
+    let mut terms = SMALL;
+    terms.chapter = 0;
+    let mut world = World::with(1, 1, terms);
     world.elect();
     add_many(&mut world, 0..20, 50_000);
     world.run_for(SECOND);
@@ -289,15 +266,10 @@ fn a_machine_without_snapshots_keeps_its_log() {
 
 #[test]
 fn a_follower_that_makes_no_chapters_falls_behind_instead_of_growing() {
-    let_wait(40);
-    let mut world = World::with(
-        3,
-        1,
-        Terms {
-            chapter: 8,
-            ..SMALL
-        },
-    );
+    WAITING_MAX.set(40);
+    let mut terms = SMALL;
+    terms.chapter = 8;
+    let mut world = World::with(3, 1, terms);
     let follower = world.elect() % 3 + 1;
     let files = world.stores[follower as usize - 1].clone();
     files.set_full(true);

@@ -110,8 +110,7 @@ fn a_spare_node_takes_the_place_of_a_founder_that_comes_back_in_vain() {
     assert!(!world.change(node, 0, back), "its id is spent");
 
     // The node that joined still knows after a restart that it is a voter.
-    world.kill(4, Crash::Everything);
-    world.start(4);
+    world.restart(4, Crash::Everything);
     assert!(raft(&world, 4).membership().is_voter(NodeId(4)));
     add(&mut world, &left, 120..130);
     settled(&mut world, &left, 130);

@@ -37,23 +37,13 @@ thread_local! {
     /// False while this thread's scans must not end.
     pub(crate) static SCANS_END: Cell<bool> = const { Cell::new(true) };
     /// True if this thread's state machines reject snapshots as written by a newer version.
-    static IS_OLDER: Cell<bool> = const { Cell::new(false) };
+    pub(crate) static IS_OLDER: Cell<bool> = const { Cell::new(false) };
     /// The number of payloads that may wait in memory for their chapter, or 0 for no limit.
-    static WAITING_MAX: Cell<u64> = const { Cell::new(0) };
+    pub(crate) static WAITING_MAX: Cell<u64> = const { Cell::new(0) };
     /// The number of sites at which this thread's state machines demand copies, or 0 without rules.
     pub(crate) static SITES: Cell<u8> = const { Cell::new(0) };
     /// The number of chapters that this thread's state machines handed over during a snapshot.
     pub(crate) static OVERTAKING: Cell<u64> = const { Cell::new(0) };
-}
-
-/// Sets the number of payloads that may wait for their chapter in this thread's state machines.
-pub(crate) fn let_wait(payloads: u64) {
-    WAITING_MAX.set(payloads);
-}
-
-/// Sets whether this thread's state machines reject snapshots as written by a newer version.
-pub(crate) fn be_older(is_older: bool) {
-    IS_OLDER.set(is_older);
 }
 
 /// A state machine that counts its commands, stores their payloads, and hashes them in order.

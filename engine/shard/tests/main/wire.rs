@@ -50,6 +50,11 @@ pub(crate) struct WireEnd {
 }
 
 impl Wire {
+    pub(crate) fn end(&self, node: u32) -> WireEnd {
+        let wire = self.clone();
+        WireEnd { wire, node }
+    }
+
     /// Opens a connection between two nodes, and informs each of the other's identity.
     pub(crate) fn connect(
         &self,

@@ -15,6 +15,7 @@ use shard::sealed_segments::History;
 use shard::setup::{Accepted, RetentionOptions, Setup};
 use shard::shard::{NextTurn, Shard};
 use wal::archive::memory::MemoryStore;
+use wal::archive::{FileKind, Name};
 use wal::device::memory::{Crash, MemoryDevice, MemoryDisk};
 use wal::{Identity, Options};
 
@@ -121,22 +122,39 @@ impl World {
         history: Option<History>,
         vault: Option<Vault>,
     ) -> Self {
-        let count = nodes as usize;
-        let mut world = Self {
+        let seeds = || 0..u64::from(nodes);
+        let disks = seeds().map(|seed| MemoryDisk::new(terms.segment_bytes, seed));
+        let stores = seeds().map(MemoryStore::new).collect();
+        let mut world = Self::on_disks(disks.collect(), stores, groups, terms);
+        (world.history, world.vault) = (history, vault);
+        world.wire.0.borrow_mut().now = SECOND;
+        world.start_all();
+        world
+    }
+
+    /// Creates a stopped cluster with one node for each disk.
+    fn on_disks(
+        disks: Vec<MemoryDisk>,
+        stores: Vec<MemoryStore>,
+        groups: u64,
+        terms: Terms,
+    ) -> Self {
+        for (disk, store) in disks.iter().zip(&stores) {
+            disk.set_latency_ns(50_000, 150_000);
+            store.set_latency_ns(50_000, 500_000);
+        }
+        let count = disks.len();
+        Self {
             wire: Wire::default(),
-            disks: (0..nodes)
-                .map(|node| MemoryDisk::new(terms.segment_bytes, u64::from(node)))
-                .collect(),
-            stores: (0..nodes)
-                .map(|node| MemoryStore::new(u64::from(node)))
-                .collect(),
+            disks,
+            stores,
             rejoining: None,
             accepts: Accepted::Nothing,
             terms,
-            history,
+            history: None,
             scrub: 0,
-            vault,
-            shards: (0..nodes).map(|_| None).collect(),
+            vault: None,
+            shards: (0..count).map(|_| None).collect(),
             wake: vec![0; count],
             client: vec![None; count],
             replies: Vec::new(),
@@ -148,18 +166,7 @@ impl World {
             starved: BTreeSet::new(),
             leaving: BTreeSet::new(),
             found: vec![Vec::new(); count],
-        };
-        world.wire.0.borrow_mut().now = SECOND;
-        for disk in &world.disks {
-            disk.set_latency_ns(50_000, 150_000);
         }
-        for store in &world.stores {
-            store.set_latency_ns(50_000, 500_000);
-        }
-        for node in 1..=nodes {
-            world.start(node);
-        }
-        world
     }
 
     pub(crate) const fn keeps_history(&self) -> bool {
@@ -170,42 +177,15 @@ impl World {
     /// decides the fate of the log writes in flight. The first `happened` pending file operations
     /// and the first `arrived` uploads take effect. The original is not affected.
     pub(crate) fn after_crash(&self, rule: Crash, happened: usize, arrived: usize) -> Self {
-        let disks: Vec<MemoryDisk> = self
-            .disks
-            .iter()
-            .map(|disk| disk.after_crash(rule))
-            .collect();
-        let stores: Vec<MemoryStore> = self
-            .stores
-            .iter()
-            .map(|store| store.after_crash(happened))
-            .collect();
-        for (disk, store) in disks.iter().zip(&stores) {
-            disk.set_latency_ns(50_000, 150_000);
-            store.set_latency_ns(50_000, 500_000);
-        }
+        let disks = self.disks.iter().map(|disk| disk.after_crash(rule));
+        let stores = self.stores.iter().map(|store| store.after_crash(happened));
         let world = Self {
-            wire: Wire::default(),
-            disks,
-            stores,
             rejoining: self.rejoining,
             accepts: self.accepts.clone(),
-            terms: self.terms,
             history: self.history,
             scrub: self.scrub,
             vault: self.vault.as_ref().map(|vault| vault.copy_after(arrived)),
-            shards: (0..1).map(|_| None).collect(),
-            wake: vec![0],
-            client: vec![None],
-            replies: Vec::new(),
-            groups: self.groups,
-            next_id: 0,
-            incarnation: 0,
-            stopped: vec![false],
-            ahead: vec![0],
-            starved: BTreeSet::new(),
-            leaving: BTreeSet::new(),
-            found: vec![Vec::new()],
+            ..Self::on_disks(disks.collect(), stores.collect(), self.groups, self.terms)
         };
         world.wire.0.borrow_mut().now = self.now();
         world
@@ -254,10 +234,7 @@ impl World {
     pub(crate) fn try_start(&mut self, node: u32) -> Result<(), OpenError> {
         let at = node as usize - 1;
         self.incarnation += 1;
-        let transport = WireEnd {
-            wire: self.wire.clone(),
-            node,
-        };
+        let transport = self.wire.end(node);
         let device = self.disks[at].device();
         let chapter = self.terms.chapter;
         let (mut shard, opening) = Shard::open(
@@ -319,6 +296,25 @@ impl World {
         };
         self.stores[at].crash(seed);
         self.wire.isolate(node);
+    }
+
+    pub(crate) fn restart(&mut self, node: u32, rule: Crash) {
+        self.kill(node, rule);
+        self.start(node);
+    }
+
+    pub(crate) fn kill_all(&mut self, rule: Crash) {
+        (1..=self.shards.len() as u32).for_each(|node| self.kill(node, rule));
+    }
+
+    pub(crate) fn start_all(&mut self) {
+        (1..=self.shards.len() as u32).for_each(|node| self.start(node));
+    }
+
+    /// Returns the names of the node's files of one kind.
+    pub(crate) fn files(&self, node: u32, kind: FileKind) -> Vec<Name> {
+        let names = self.stores[node as usize - 1].names().into_iter();
+        names.filter(|name| name.kind == kind).collect()
     }
 
     /// Replaces the disk of a stopped node by an empty one.
@@ -410,11 +406,7 @@ impl World {
             }
         }
         let mut events = Vec::new();
-        WireEnd {
-            wire: self.wire.clone(),
-            node: CLIENT,
-        }
-        .poll(&mut events);
+        self.wire.end(CLIENT).poll(&mut events);
         for event in events {
             if let Event::Received(_, frame) = event
                 && frame.kind == Kind::REPLY
@@ -474,23 +466,26 @@ impl World {
         };
         let connection = self.client[node as usize - 1].expect("the node runs");
         let frame = Outgoing {
-            kind: Kind::REQUEST,
-            head: head.encode().to_vec(),
             bulk: vec![payload.to_vec().into()],
             bulk_crc: crc32fast::hash(payload),
-            token: 0,
+            ..Outgoing::bare(Kind::REQUEST, &head.encode())
         };
-        WireEnd {
-            wire: self.wire.clone(),
-            node: CLIENT,
-        }
-        .send(connection, frame)
-        .expect("open");
+        self.wire.end(CLIENT).send(connection, frame).expect("open");
         self.next_id
     }
 
     pub(crate) fn reply(&self, id: u64) -> Option<&(ReplyHead, Vec<u8>)> {
         self.replies.iter().find(|(head, _)| head.id == id)
+    }
+
+    pub(crate) fn status(&self, id: u64) -> Option<Status> {
+        self.reply(id).map(|(head, _)| head.status)
+    }
+
+    /// Runs until the reply to a request has arrived, and returns it.
+    pub(crate) fn await_reply(&mut self, limit_ns: u64, id: u64) -> (ReplyHead, Vec<u8>) {
+        self.run_until(limit_ns, "a reply", |world| world.reply(id).is_some());
+        self.reply(id).expect("just seen").clone()
     }
 
     /// Requests a membership change from a node that leads the group, and returns whether it was
@@ -541,10 +536,7 @@ impl World {
             self.run_until(10 * SECOND, "an answer", |world| {
                 world.reply(id).is_some() || world.client[leader as usize - 1].is_none()
             });
-            if self
-                .reply(id)
-                .is_some_and(|(head, _)| head.status == Status::Ok)
-            {
+            if self.status(id) == Some(Status::Ok) {
                 return;
             }
             self.run_for(ELECTION_NS / 4);
@@ -554,8 +546,7 @@ impl World {
 
     pub(crate) fn look(&mut self, node: u32, group: u64, local: bool) -> Option<(Status, u64)> {
         let id = self.ask(node, group, LOOK, &[], local);
-        self.run_until(10 * SECOND, "an answer", |world| world.reply(id).is_some());
-        let (head, body) = self.reply(id).expect("just seen");
+        let (head, body) = self.await_reply(10 * SECOND, id);
         let count = body
             .first_chunk::<8>()
             .map_or(0, |bytes| u64::from_le_bytes(*bytes));
@@ -563,13 +554,8 @@ impl World {
     }
 
     pub(crate) fn payloads(&self, node: u32, group: u64) -> Vec<Vec<u8>> {
-        let shard = self.shards[node as usize - 1]
-            .as_ref()
-            .expect("the node runs");
-        shard
-            .machine_of(GroupId(group))
-            .expect("the group is there")
-            .all()
+        let machine = self.shard(node).machine_of(GroupId(group));
+        machine.expect("the group is there").all()
     }
 
     pub(crate) fn shard(&self, node: u32) -> &TestShard {
@@ -587,15 +573,11 @@ impl World {
     /// them.
     pub(crate) fn settle(&mut self, group: u64) -> Vec<Vec<u8>> {
         self.run_until(20 * SECOND, "replicas agree", |world| {
-            let nodes = (1..=world.shards.len() as u32)
-                .filter(|node| world.shards[*node as usize - 1].is_some());
-            let digests: Vec<_> = nodes
-                .map(|node| world.shard(node).digest_of(GroupId(group)).expect("there"))
-                .collect();
+            let digest = |shard: &TestShard| shard.digest_of(GroupId(group)).expect("there");
+            let digests: Vec<_> = world.shards.iter().flatten().map(digest).collect();
             digests.windows(2).all(|pair| pair[0] == pair[1])
         });
-        let node =
-            (1..=self.shards.len() as u32).find(|node| self.shards[*node as usize - 1].is_some());
+        let node = (1..=self.shards.len() as u32).find(|node| self.is_up(*node));
         self.payloads(node.expect("somebody runs"), group)
     }
 }
