@@ -47,11 +47,7 @@ impl<I: Interfaces> Context<'_, I> {
     /// Returns the next connected peer after `from` in round-robin order, or `from` itself if no
     /// peer is connected.
     pub(crate) fn other_peer(&self, from: NodeId) -> NodeId {
-        let connected = || {
-            let peers = self.cluster.peers.iter();
-            let peers = peers.filter(|peer| peer.connection.is_some());
-            peers.map(|peer| peer.node)
-        };
+        let connected = || self.cluster.peers.connected();
         let after = connected().find(|node| *node > from);
         after.or_else(|| connected().next()).unwrap_or(from)
     }
@@ -80,7 +76,7 @@ impl<I: Interfaces> Context<'_, I> {
         let connection = self.cluster.peers.get_mut(to)?.connection?;
         let head = FetchHead {
             id: self.cluster.peer_fetch.next_id(),
-            group: self.groups.replicas[slot as usize].group.0,
+            group: self.groups[slot].group.0,
             number,
             offset,
             bytes: u32::try_from(bytes).expect("a piece is small"),

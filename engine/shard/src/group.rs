@@ -37,3 +37,24 @@ impl<M> Groups<M> {
         Some(&self.replicas[*self.slots.get(&group)? as usize])
     }
 }
+
+impl<M> Groups<M> {
+    /// Returns the slot of the group with this number, if the core has that group.
+    pub(crate) fn slot_of(&self, group: u64) -> Option<u32> {
+        self.slots.get(&GroupId(group)).copied()
+    }
+}
+
+impl<M> std::ops::Index<u32> for Groups<M> {
+    type Output = Replica<M>;
+
+    fn index(&self, slot: u32) -> &Replica<M> {
+        &self.replicas[slot as usize]
+    }
+}
+
+impl<M> std::ops::IndexMut<u32> for Groups<M> {
+    fn index_mut(&mut self, slot: u32) -> &mut Replica<M> {
+        &mut self.replicas[slot as usize]
+    }
+}

@@ -8,6 +8,9 @@ use wal::{Device, Lsn, Wal};
 
 use crate::setup::Setup;
 
+/// The result of a log read.
+pub(crate) type LogRead = Result<Vec<wal::OwnedRecord>, wal::ReadError>;
+
 /// One shard's write-ahead log, archive of immutable files, and network transport.
 pub(crate) struct Io<D: Device, T> {
     pub(crate) wal: Wal<D>,

@@ -185,6 +185,12 @@ impl Peers {
         self.get(node).is_some_and(steady)
     }
 
+    /// Iterates over the ids of the peers to which a connection is open.
+    pub(crate) fn connected(&self) -> impl Iterator<Item = NodeId> {
+        let peers = self.iter().filter(|peer| peer.connection.is_some());
+        peers.map(|peer| peer.node)
+    }
+
     /// Iterates over all peers for modification.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Peer> {
         self.peers.iter_mut()

@@ -52,7 +52,7 @@ use crate::shard::leaving::Shutdown;
 use crate::shard::membership::Members;
 pub use crate::shard::membership::orders;
 use crate::shard::replication::Replication;
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::shard::sites::Sites;
 pub use crate::shard::status::unfinished;
 use crate::turn::apply::{self, Budget};
@@ -80,7 +80,7 @@ pub use self::NextTurn as Next;
 /// clients.
 pub struct Shard<D: Device, T, M> {
     pub(crate) io: Io<D, T>,
-    pub(crate) shared: Shared<M>,
+    pub(crate) shared: SharedState<M>,
     pub(crate) clients: Clients,
     pub(crate) replication: Replication,
     pub(crate) members: Members,
@@ -153,7 +153,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         };
         self.shared.metrics.slow.has_done(Activity::Reply, clock);
         let wants = self.maintain(now, busy || left, clock);
-        let Shared { turn, metrics, .. } = &mut self.shared;
+        let SharedState { turn, metrics, .. } = &mut self.shared;
         metrics.slow.has_done(Activity::Maintain, clock);
         if has_failed || turn.storage == Persisted::Failed {
             turn.notices.tell(Notice::LogFailed);
@@ -234,7 +234,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     fn durable(&mut self, now: Time) {
         let watermark = self.io.wal.durable();
         while let Some(written) = self.shared.turn.write_queue.durable(watermark) {
-            let replica = &mut self.shared.groups.replicas[written.slot as usize];
+            let replica = &mut self.shared.groups[written.slot];
             replica.written(written.last, written.cuts);
             replica.stamp_durable(written.last, now);
             if replica.raft.role() != Role::Leader {
@@ -250,7 +250,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             decide::carry(replica, written.slot, &mut self.shared.turn, now);
         }
         while let Some((slot, base)) = self.shared.turn.write_queue.noted(watermark) {
-            self.shared.groups.replicas[slot as usize].mark(slot, &mut self.io.wal);
+            self.shared.groups[slot].mark(slot, &mut self.io.wal);
             let context = &mut self.shared.context(&mut self.io);
             (self.background.snapshots).base_recorded(context, slot, base, now);
         }
@@ -284,7 +284,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         for (at, &slot) in asking.iter().enumerate() {
             look_ahead(groups, &asking[at + 1..]);
             self.shutdown.refuse_late_writes(groups, turn, slot);
-            let replica = &mut groups.replicas[slot as usize];
+            let replica = &mut groups[slot];
             // Only a leader refuses requests for a full log. A follower redirects the client to the
             // leader.
             let leads = replica.raft.role() == Role::Leader;
@@ -325,7 +325,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         let (mut left, mut served) = (false, 0);
         let ready = std::mem::take(&mut shared.turn.ready);
         for slot in ready {
-            let replica = &mut shared.groups.replicas[slot as usize];
+            let replica = &mut shared.groups[slot];
             let (before, is_served) = (replica.applied, !budget.is_spent());
             replica.is_ready = apply::apply_entries(
                 replica,
@@ -338,7 +338,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             for read in apply::take_reads(replica) {
                 (self.clients.reads).queue(shared, &self.io.transport, slot, read, clock.now());
             }
-            let replica = &mut shared.groups.replicas[slot as usize];
+            let replica = &mut shared.groups[slot];
             shared.metrics.counts.applied += replica.applied.0 - before.0;
             if let Some(notice) = replica.look_at_tables(clock.now()) {
                 shared.turn.notices.tell(notice);
@@ -385,11 +385,7 @@ fn send_replies(turn: &mut Turn, io: &mut Io<impl Device, impl Transport>) -> Op
 
 /// Prefetches the Raft state of the next groups in the queue into the processor's cache.
 fn look_ahead(groups: &Groups<impl StateMachine>, following: &[u32]) {
-    let replica = |at: usize| {
-        following
-            .get(at)
-            .map(|&slot| &groups.replicas[slot as usize])
-    };
+    let replica = |at: usize| following.get(at).map(|&slot| &groups[slot]);
     if let Some(third) = replica(2) {
         third.raft.prefetch();
     }

@@ -144,7 +144,7 @@ impl Histories {
             self.backfill.wanted.clear();
         }
         while let Some(slot) = self.backfill.wanted.pop_front() {
-            let replica = &context.groups.replicas[slot as usize];
+            let replica = &context.groups[slot];
             let Some(gap) = self.gap(replica, &context.io.wal) else {
                 continue;
             };
@@ -194,14 +194,9 @@ impl Histories {
             others.all(|node| *node == context.setup.node || lacking.contains_key(node));
         let next = lacking.values().min().map_or(first, |next| next - 1);
         let asked = |node: &NodeId| lacking.contains_key(node);
-        let peers = context
-            .cluster
-            .peers
-            .iter()
-            .filter(|peer| peer.connection.is_some());
-        let other = peers.map(|peer| peer.node).find(|node| !asked(node));
+        let other = context.cluster.peers.connected().find(|node| !asked(node));
         if is_nowhere {
-            let sealed = &mut context.groups.replicas[slot as usize].files.sealed;
+            let sealed = &mut context.groups[slot].files.sealed;
             sealed.pass(first, last.min(next));
             self.backfill.look_at = now;
         }

@@ -37,10 +37,7 @@ impl Offloading {
 impl Histories {
     /// Requests the sealing and the state that the newest mark of a group asks for.
     pub(crate) fn follow_mark<I: Interfaces>(&mut self, context: &mut Context<'_, I>, slot: u32) {
-        let (replica, offloading) = (
-            &mut context.groups.replicas[slot as usize],
-            &mut self.offloading,
-        );
+        let (replica, offloading) = (&mut context.groups[slot], &mut self.offloading);
         let (Some(history), Some(led)) = (self.sealing.history, offloading.led.get_mut(&slot))
         else {
             return;
@@ -87,11 +84,8 @@ impl Histories {
     /// Returns whether another mark has arrived since the segment for a backup was begun.
     pub(crate) fn is_backup_late(&self) -> bool {
         self.sealing.builder.as_ref().is_some_and(|builder| {
-            let mark = self
-                .offloading
-                .led
-                .get(&builder.slot)
-                .and_then(|led| led.mark);
+            let led = self.offloading.led.get(&builder.slot);
+            let mark = led.and_then(|led| led.mark);
             !builder.is_backfill() && mark.is_some_and(|mark| mark.0 > builder.last)
         })
     }

@@ -304,10 +304,8 @@ impl Histories {
         }
         self.offloading.look_again = false;
         self.remove_all_unneeded(context, now);
-        let (first, slots) = (
-            self.offloading.first_slot,
-            context.groups.replicas.len() as u32,
-        );
+        let first = self.offloading.first_slot;
+        let slots = context.groups.replicas.len() as u32;
         for slot in (first..slots).chain(0..first) {
             if self.survey(context, slot, now) {
                 self.follow_mark(context, slot);
@@ -323,18 +321,15 @@ impl Histories {
         event: Event,
         now: Time,
     ) {
-        let Some(&slot) = context.groups.slots.get(&raft::ids::GroupId(group)) else {
+        let Some(slot) = context.groups.slot_of(group) else {
             return;
         };
         match event {
             Event::Surveyed { term, log } => self.offloading.surveyed(slot, term, log, now),
             Event::Damaged(first) => {
                 // The file would hold up all later ones, and the log still has its entries.
-                let is_in_log = context
-                    .io
-                    .wal
-                    .entries(group)
-                    .is_some_and(|log| log.0 <= first);
+                let log = context.io.wal.entries(group);
+                let is_in_log = log.is_some_and(|log| log.0 <= first);
                 if is_in_log && !self.sealing.is_sealing(slot) {
                     self.remove_sealed(context, slot, first, now);
                 }
@@ -383,14 +378,12 @@ impl Histories {
         offloading.cluster = Some(cluster);
         let told = std::mem::replace(&mut offloading.identified, (origin, is_surveyed));
         if is_due || told != offloading.identified {
-            offloading.order(
-                replica.group.0,
-                Order::Identify {
-                    cluster,
-                    origin,
-                    is_surveyed,
-                },
-            );
+            let identify = Order::Identify {
+                cluster,
+                origin,
+                is_surveyed,
+            };
+            offloading.order(replica.group.0, identify);
         }
     }
 
@@ -408,7 +401,7 @@ impl Histories {
         // of space, nothing else would trigger that.
         self.offloading.look_again = true;
         let led = self.offloading.led.iter().filter_map(|(slot, led)| {
-            let replica = &context.groups.replicas[*slot as usize];
+            let replica = &context.groups[*slot];
             let leads = (replica.raft.role(), replica.raft.term()) == (Role::Leader, led.term);
             (leads && led.has_passed() && context.cluster.may_upload(&replica.machine))
                 .then_some(replica.group.0)
@@ -438,19 +431,14 @@ impl Histories {
 
     fn remove_all_unneeded<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
         for slot in 0..context.groups.replicas.len() as u32 {
-            if !context.groups.replicas[slot as usize]
-                .files
-                .sealed
-                .files()
-                .is_empty()
-            {
+            if !context.groups[slot].files.sealed.files().is_empty() {
                 self.remove_unneeded(context, slot, now);
             }
         }
     }
 
     fn offer<I: Interfaces>(&mut self, context: &mut Context<'_, I>, slot: u32, now: Time) {
-        let replica = &mut context.groups.replicas[slot as usize];
+        let replica = &mut context.groups[slot];
         if self.offloading.under_way.contains_key(&slot) {
             return;
         }
@@ -475,11 +463,7 @@ impl Histories {
             last: file.last,
             contents: file.contents.clone(),
         };
-        let store_client = self
-            .offloading
-            .store_client
-            .as_mut()
-            .expect("who offers has one");
+        let store_client = self.offloading.store_client().expect("who offers has one");
         if Features::of(replica.level).manifest_pages {
             store_client.allow_pages(upload.group);
         }
@@ -499,11 +483,7 @@ impl Histories {
         upload_result: UploadResult,
         now: Time,
     ) {
-        let Some(&slot) = context
-            .groups
-            .slots
-            .get(&raft::ids::GroupId(upload_result.group))
-        else {
+        let Some(slot) = context.groups.slot_of(upload_result.group) else {
             return;
         };
         self.offloading.under_way.remove(&slot);
@@ -530,7 +510,7 @@ impl Histories {
         receipt: Receipt,
         now: Time,
     ) {
-        let replica = &mut context.groups.replicas[slot as usize];
+        let replica = &mut context.groups[slot];
         let payload = Bytes::copy_from_slice(receipt.as_bytes());
         let is_told = decide::propose_receipt(replica, slot, payload, context.turn, now);
         if is_told {

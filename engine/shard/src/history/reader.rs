@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use net::request::RequestHead;
 use net::transport::{ConnectionId, Frame};
 use raft::ids::Time;
-use wal::{OwnedRecord, ReadError};
+use wal::ReadError;
 use zerocopy::FromBytes;
 
 use self::reading::{Reading, Source};
@@ -25,6 +25,7 @@ use crate::group::sealed_segments::SealedSegments;
 use crate::history::Histories;
 use crate::history::answer::{AnswerHead, Cursor};
 use crate::history::offload::{LookupOutcome, LookupResult};
+use crate::io::LogRead;
 use crate::limits;
 use crate::metrics::counts::HistoryCounts;
 use crate::turn::reply::Status;
@@ -69,11 +70,7 @@ impl Reads {
 
     /// Handles the result of a log read if it belongs to a history read, and otherwise returns it
     /// to the caller.
-    pub(crate) fn have_read(
-        &mut self,
-        token: u64,
-        read: Result<Vec<OwnedRecord>, ReadError>,
-    ) -> Option<(u64, Result<Vec<OwnedRecord>, ReadError>)> {
+    pub(crate) fn have_read(&mut self, token: u64, read: LogRead) -> Option<(u64, LogRead)> {
         if token & READ_BIT == 0 {
             return Some((token, read));
         }
@@ -89,14 +86,8 @@ impl Reads {
                         break;
                     }
                     self.counts.history_from_log += 1;
-                    let (index, term) = (record.index, record.term);
-                    reading.give(
-                        index,
-                        term,
-                        &record.head,
-                        record.payload_crc,
-                        &record.payload,
-                    );
+                    let (index, term, crc) = (record.index, record.term, record.payload_crc);
+                    reading.give(index, term, &record.head, crc, &record.payload);
                 }
             }
             Err(ReadError::Damaged { .. }) => reading.is_damaged = true,
@@ -127,7 +118,7 @@ impl Histories {
         slot: u32,
         now: Time,
     ) {
-        let replica = &context.groups.replicas[slot as usize];
+        let replica = &context.groups[slot];
         let leader = replica.raft.leader();
         let from = Cursor::read_from_bytes(&frame.bulk).ok();
         let from = from.filter(|from| from.index.get() > 0);
@@ -144,10 +135,8 @@ impl Histories {
         };
         if let Some(status) = refused {
             self.reads.counts.history_refused += 1;
-            context
-                .turn
-                .replies
-                .refuse(connection, head, status, leader);
+            let replies = &mut context.turn.replies;
+            replies.refuse(connection, head, status, leader);
             return;
         }
         let from = from.expect("refused otherwise");
@@ -237,7 +226,7 @@ impl Histories {
                 continue;
             };
             reading.source = Source::Look;
-            let group = context.groups.replicas[reading.slot as usize].group.0;
+            let group = context.groups[reading.slot].group.0;
             match found {
                 LookupOutcome::File(contents) => {
                     // If the file is invalid, the read is repeated until it times out.
@@ -249,7 +238,7 @@ impl Histories {
                 LookupOutcome::Nowhere(next) => {
                     self.reads.counts.history_gaps += 1;
                     let log = context.io.wal.entries(group);
-                    let sealed = &context.groups.replicas[reading.slot as usize].files.sealed;
+                    let sealed = &context.groups[reading.slot].files.sealed;
                     let kept = kept_after(sealed, log, reading.next).into_iter();
                     let next = kept.chain(next).min();
                     // Do not skip beyond the last applied entry.
@@ -274,7 +263,7 @@ impl Histories {
         if reading.is_full() || reading.next > reading.last {
             return ReadStep::Answer;
         }
-        let group = context.groups.replicas[reading.slot as usize].group.0;
+        let group = context.groups[reading.slot].group.0;
         match &mut reading.source {
             Source::Log(_) | Source::Store(_) => ReadStep::Waits,
             Source::File { walk, is_stored } => {
@@ -318,10 +307,8 @@ impl Histories {
         if in_log && !reading.is_damaged {
             self.reads.next_token += 1;
             let token = READ_BIT | self.reads.next_token;
-            let (last, bytes) = (
-                reading.last.min(next + STEP_ENTRIES),
-                limits::CATCH_UP_BYTES,
-            );
+            let last = reading.last.min(next + STEP_ENTRIES);
+            let bytes = limits::CATCH_UP_BYTES;
             return match context.io.wal.read(group, next, last, bytes, token) {
                 Ok(()) => {
                     reading.source = Source::Log(token);
@@ -332,7 +319,7 @@ impl Histories {
                 Err(_) => ReadStep::Refuse,
             };
         }
-        let sealed = &context.groups.replicas[reading.slot as usize].files.sealed;
+        let sealed = &context.groups[reading.slot].files.sealed;
         let file = sealed.files().iter().find(|file| file.holds(next));
         if let Some(file) = file.filter(|_| !reading.is_damaged) {
             let contents = file.contents.clone();

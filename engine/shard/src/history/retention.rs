@@ -40,10 +40,7 @@ impl Histories {
         let Some((_, slot, first, last)) = oldest.min() else {
             return false;
         };
-        context.groups.replicas[slot as usize]
-            .files
-            .sealed
-            .pass(first, last);
+        context.groups[slot].files.sealed.pass(first, last);
         self.remove_sealed(context, slot, first, now);
         true
     }
@@ -56,7 +53,7 @@ impl Histories {
         first: u64,
         now: Time,
     ) {
-        let replica = &mut context.groups.replicas[slot as usize];
+        let replica = &mut context.groups[slot];
         let Some(file) = replica.files.sealed.forget(first) else {
             return;
         };
@@ -75,7 +72,7 @@ impl Histories {
         now: Time,
     ) {
         let (offloading, sealing) = (&self.offloading, &self.sealing);
-        let replica = &context.groups.replicas[slot as usize];
+        let replica = &context.groups[slot];
         let (group, is_doubted) = (replica.group.0, offloading.standing.fault.is_some());
         let is_busy = |first| {
             is_doubted

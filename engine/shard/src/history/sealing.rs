@@ -15,8 +15,8 @@
 use std::collections::VecDeque;
 
 use raft::ids::{GroupId, Index, Time};
+use wal::ReadError;
 use wal::archive::{Archive, ArchiveError, Contents, FileKind, Name};
-use wal::{OwnedRecord, ReadError};
 
 use crate::context::{Context, Interfaces, Slice, Wants};
 use crate::group::Groups;
@@ -25,15 +25,13 @@ use crate::group::replica::Replica;
 use crate::group::sealed_segments::{History, SealCounts, SealedSegment};
 use crate::history::Histories;
 use crate::history::segment_builder::{BuildStep, SegmentBuilder, taste};
+use crate::io::LogRead;
 use crate::limits;
 use crate::mutants::{Mutant, is_planted};
 
 /// The bit that marks the token of a log read as belonging to sealing. The tokens of reads for
 /// lagging followers count up from 1.
 const READ_BIT: u64 = 1 << 62;
-
-/// The result of a log read.
-type Read = Result<Vec<OwnedRecord>, ReadError>;
 
 /// The state of one shard's sealing.
 #[derive(Default)]
@@ -83,7 +81,7 @@ impl Sealing {
 
     /// Handles the result of a log read if it belongs to sealing, and otherwise returns it to the
     /// caller.
-    pub(crate) fn have_read(&mut self, token: u64, read: Read) -> Option<(u64, Read)> {
+    pub(crate) fn have_read(&mut self, token: u64, read: LogRead) -> Option<(u64, LogRead)> {
         if token & READ_BIT == 0 {
             return Some((token, read));
         }
@@ -158,7 +156,7 @@ impl Histories {
             match opened {
                 Ok(file) => {
                     self.sealing.bytes += file.bytes;
-                    groups.replicas[slot as usize].files.sealed.insert(file);
+                    groups[slot].files.sealed.insert(file);
                 }
                 Err(fault) => faults.push(fault),
             }
@@ -196,7 +194,7 @@ impl Histories {
         context: &'a Context<'_, I>,
         slot: u32,
     ) -> Option<(&'a SealedSegment, (u64, u64))> {
-        let sealed = &context.groups.replicas[slot as usize].files.sealed;
+        let sealed = &context.groups[slot].files.sealed;
         let may_cut = self.offloading.has_store() && !self.offloading.is_under_way(slot);
         (sealed.next_to_store()).filter(|(file, rest)| may_cut && *rest != (file.first, file.last))
     }
@@ -209,7 +207,7 @@ impl Histories {
         slot: u32,
         history: &History,
     ) -> Option<SegmentBuilder> {
-        let replica = &context.groups.replicas[slot as usize];
+        let replica = &context.groups[slot];
         let (sealed, group) = (&replica.files.sealed, replica.group.0);
         if replica.is_void || replica.files.is_fetching {
             return None;
@@ -267,7 +265,7 @@ impl Histories {
                     return Wants::Wait(Some(now().plus(limits::MAINTENANCE_RETRY_NS)));
                 };
                 let slot = self.sealing.wanted.remove(at).expect("just seen");
-                context.groups.replicas[slot as usize].files.wants_sealing = false;
+                context.groups[slot].files.wants_sealing = false;
                 self.sealing.builder = self.next_builder(context, slot, &history);
                 continue;
             }
@@ -307,7 +305,7 @@ impl Histories {
                 self.request_backfill(context, next, last, is_installing, now)
             }
             BuildStep::Reads(next, last) => {
-                let replica = &context.groups.replicas[builder.slot as usize];
+                let replica = &context.groups[builder.slot];
                 let term = replica.raft.term_at(Index(next));
                 if let Some(record) = term.and_then(|term| replica.refetched.get(Index(next), term))
                 {
@@ -351,7 +349,7 @@ impl Histories {
         self.sealing.token = None;
         self.sealing.counts.seal_failures += 1;
         self.sealing.retry_at = now.plus(limits::MAINTENANCE_RETRY_NS);
-        let replica = &mut context.groups.replicas[builder.slot as usize];
+        let replica = &mut context.groups[builder.slot];
         self.sealing.want(builder.slot, replica);
     }
 
@@ -362,7 +360,7 @@ impl Histories {
             return;
         };
         self.seal_failed(context, now);
-        let replica = &context.groups.replicas[slot as usize];
+        let replica = &context.groups[slot];
         let is_hopeless = replica.files.corrupt.0 >= index;
         let may_be_repaired = || context.io.wal.may_be_repaired(replica.group.0, index);
         let tries = match self.sealing.is_damaged {
@@ -372,10 +370,7 @@ impl Histories {
         };
         if self.sealing.failed.1 >= tries {
             self.sealing.counts.unsealable_entries += 1;
-            context.groups.replicas[slot as usize]
-                .files
-                .sealed
-                .lose(index);
+            context.groups[slot].files.sealed.lose(index);
             self.backfill.look_at = now;
             context.turn.look_at_log = true;
         }
@@ -396,7 +391,7 @@ impl Histories {
         if builder.is_backfill() {
             self.backfill.look_at = now;
         }
-        let replica = &mut context.groups.replicas[slot as usize];
+        let replica = &mut context.groups[slot];
         let history = self.sealing.history.as_ref();
         let (cluster, file_bytes) = history.map_or((0, 0), |it| (it.cluster, it.file_bytes));
         let file = SealedSegment::open(cluster, name.group, contents);
@@ -419,7 +414,7 @@ impl Histories {
         self.remove_unneeded(context, slot, now);
         self.offloading.look_again = true;
         context.turn.look_at_log = true;
-        let replica = &mut context.groups.replicas[slot as usize];
+        let replica = &mut context.groups[slot];
         let sealed = &replica.files.sealed;
         if sealed
             .mergeable(limits::SEALED_MERGE_MIN, file_bytes)

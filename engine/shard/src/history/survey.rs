@@ -13,7 +13,7 @@
 
 use raft::effects::Role;
 use raft::ids::{Index, Term, Time};
-use wal::{OwnedRecord, ReadError};
+use wal::ReadError;
 use zerocopy::IntoBytes;
 
 use crate::context::{Context, Interfaces};
@@ -21,15 +21,13 @@ use crate::group::replica::Replica;
 use crate::history::Histories;
 use crate::history::offload::Offloading;
 use crate::history::orders::{Fingerprint, Mismatch, Order, StoredLog};
+use crate::io::LogRead;
 use crate::limits;
 
 /// The bit that marks the token of a log read as belonging to a survey.
 const READ_BIT: u64 = 1 << 58;
 /// The pause before a store with another history is surveyed again, in nanoseconds.
 const REFUSED_RETRY_NS: u64 = 20_000_000_000;
-
-/// The result of a log read.
-type Read = Result<Vec<OwnedRecord>, ReadError>;
 
 /// The progress of a group's survey.
 pub(crate) enum Survey {
@@ -110,7 +108,7 @@ impl Offloading {
 
     /// Handles the result of a log read if it belongs to a survey, and otherwise returns it to the
     /// caller.
-    pub(crate) fn have_read(&mut self, token: u64, read: Read) -> Option<(u64, Read)> {
+    pub(crate) fn have_read(&mut self, token: u64, read: LogRead) -> Option<(u64, LogRead)> {
         if token & READ_BIT == 0 {
             return Some((token, read));
         }
@@ -136,7 +134,7 @@ impl Histories {
         slot: u32,
         now: Time,
     ) -> bool {
-        let replica = &context.groups.replicas[slot as usize];
+        let replica = &context.groups[slot];
         let may_write = replica.is_sound() && context.cluster.may_upload(&replica.machine);
         if !self.offloading.leads(slot, replica) || !may_write {
             return false;
@@ -174,7 +172,7 @@ impl Histories {
         log: StoredLog,
         now: Time,
     ) -> Survey {
-        let replica = &context.groups.replicas[slot as usize];
+        let replica = &context.groups[slot];
         let Some((index, _)) = log.entry.filter(|_| log.last <= replica.applied.0) else {
             return Survey::Read(log, None);
         };
@@ -214,7 +212,7 @@ impl Histories {
         own: Option<Fingerprint>,
         now: Time,
     ) -> Survey {
-        let replica = &mut context.groups.replicas[slot as usize];
+        let replica = &mut context.groups[slot];
         let (group, mismatch) = (replica.group.0, mismatch(replica, log, own));
         let is_beyond = matches!(mismatch, Some(Mismatch::Beyond { .. }));
         let led = self.offloading.led.get_mut(&slot).expect("it is surveyed");

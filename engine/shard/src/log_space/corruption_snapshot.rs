@@ -16,7 +16,7 @@
 //! - A state machine without snapshots gets the entries from its peers at the next start. The
 //!   ledger supports snapshots.
 
-use raft::ids::{EntryId, GroupId, Index, Time};
+use raft::ids::{EntryId, Index, Time};
 use wal::Damage;
 
 use crate::context::{Context, Interfaces};
@@ -32,10 +32,7 @@ impl LogSpace {
         context: &mut Context<'_, I>,
         damage: Damage,
     ) {
-        match damage
-            .group
-            .and_then(|group| context.groups.slots.get(&GroupId(group)).copied())
-        {
+        match damage.group.and_then(|group| context.groups.slot_of(group)) {
             Some(slot) => self.cover_group(context, slot, damage.last),
             None => (0..context.groups.replicas.len() as u32)
                 .for_each(|slot| self.cover_group(context, slot, None)),
@@ -49,7 +46,7 @@ impl LogSpace {
         slot: u32,
         last: Option<u64>,
     ) {
-        let replica = &mut context.groups.replicas[slot as usize];
+        let replica = &mut context.groups[slot];
         let held = context.io.wal.entries(replica.group.0);
         let held = held.map_or(0, |(first, count)| first + count - 1);
         let last = last.map_or(held, |last| last.min(held));
@@ -75,19 +72,17 @@ impl LogSpace {
     ) {
         self.repair_on(context, now);
         let mut corrupt = std::mem::take(&mut self.corrupt);
-        corrupt.retain(|&slot| !self.is_covered(context, snapshots, history, slot, now));
+        corrupt.retain(|&slot| !Self::is_covered(context, snapshots, history, slot));
         self.corrupt = corrupt;
     }
 
     fn is_covered<I: Interfaces>(
-        &mut self,
         context: &mut Context<'_, I>,
         snapshots: &mut Snapshots,
         history: &mut Histories,
         slot: u32,
-        _now: Time,
     ) -> bool {
-        let replica = &mut context.groups.replicas[slot as usize];
+        let replica = &mut context.groups[slot];
         let (last, covered) = (replica.files.corrupt, replica.files.snapshot_index());
         if covered < last {
             if replica.applied >= last {
@@ -96,11 +91,8 @@ impl LogSpace {
             return replica.files.is_plain;
         }
         let group = replica.group.0;
-        let first = context
-            .io
-            .wal
-            .entries(group)
-            .map_or(u64::MAX, |(first, _)| first);
+        let held = context.io.wal.entries(group);
+        let first = held.map_or(u64::MAX, |(first, _)| first);
         if first <= last.0 {
             // If the history is kept, the intact entries around the corrupt ones must be sealed
             // first.
@@ -108,7 +100,7 @@ impl LogSpace {
                 context.turn.look_at_log = true;
                 return false;
             }
-            let replica = &mut context.groups.replicas[slot as usize];
+            let replica = &mut context.groups[slot];
             if let Some(term) = replica.raft.term_at(last) {
                 replica.raft.compacted(EntryId { term, index: last });
                 replica.touch(slot, &mut context.turn.touched);
@@ -116,7 +108,7 @@ impl LogSpace {
             context.io.wal.release(group, last.0);
             context.metrics.maintenance.entries_released += last.0 - first + 1;
         }
-        let replica = &mut context.groups.replicas[slot as usize];
+        let replica = &mut context.groups[slot];
         (replica.files.corrupt, replica.refetched) = (Index(0), Refetched::default());
         context.metrics.maintenance.groups_covered += 1;
         true

@@ -26,12 +26,13 @@ use net::fetch::{PartHead, PartStatus};
 use raft::config::Damage;
 use raft::ids::{EntryId, Index, NodeId, Term, Time};
 use raft::membership::Membership;
-use wal::{Lsn, OwnedRecord, ReadError};
+use wal::Lsn;
 
 use crate::context::{Context, Interfaces};
 use crate::group::entry::{Entry, EntryHead, EntryKind};
 use crate::group::lone_entry::{lone_entry, record_of};
 use crate::group::refetched::Refetched;
+use crate::io::LogRead;
 use crate::limits;
 use crate::log_space::LogSpace;
 use crate::mutants::{Mutant, is_planted};
@@ -136,7 +137,7 @@ impl LogSpace {
         one: &mut GapRepair,
         now: Time,
     ) -> bool {
-        let replica = &context.groups.replicas[one.slot as usize];
+        let replica = &context.groups[one.slot];
         if replica.raft.damage() != Damage::Entries {
             if let Some((_, last)) = one.holes
                 && replica.raft.damage() == Damage::None
@@ -154,7 +155,7 @@ impl LogSpace {
             let is_late = now.since(*one.refilled_at.get_or_insert(now)) >= STORING_NS
                 || is_planted(Mutant::RepairNotStored);
             if replica.raft.leader().is_some() || is_late || self.store_holes(context, one) {
-                let replica = &mut context.groups.replicas[one.slot as usize];
+                let replica = &mut context.groups[one.slot];
                 replica.raft.end_refill();
                 decide::carry(replica, one.slot, context.turn, now);
             }
@@ -203,7 +204,7 @@ impl LogSpace {
         context: &mut Context<'_, I>,
         one: &mut GapRepair,
     ) -> bool {
-        let replica = &mut context.groups.replicas[one.slot as usize];
+        let replica = &mut context.groups[one.slot];
         if let Some(lsn) = one.rewritten {
             if context.io.wal.durable() < lsn {
                 return false;
@@ -221,10 +222,8 @@ impl LogSpace {
             return false;
         }
         let record = |index| {
-            Some(persist::record_of(
-                replica.group,
-                replica.window.get(Index(index))?,
-            ))
+            let entry = replica.window.get(Index(index))?;
+            Some(persist::record_of(replica.group, entry))
         };
         let records: Option<Vec<_>> = (first.max(covered + 1)..=end.0).map(record).collect();
         one.rewritten = records.and_then(|records| context.io.wal.append_at_once(&records).ok());
@@ -246,18 +245,14 @@ impl LogSpace {
         &mut self,
         context: &mut Context<'_, I>,
         token: u64,
-        read: Result<Vec<OwnedRecord>, ReadError>,
+        read: LogRead,
         now: Time,
-    ) -> Option<(u64, Result<Vec<OwnedRecord>, ReadError>)> {
+    ) -> Option<(u64, LogRead)> {
         let slot = u32::try_from(token & !READ_BIT).ok();
         let Some(slot) = slot.filter(|_| token & READ_BIT > 0) else {
             return Some((token, read));
         };
-        let next = context.groups.replicas[slot as usize]
-            .raft
-            .last_index()
-            .next()
-            .0;
+        let next = context.groups[slot].raft.last_index().next().0;
         if let Some(one) = self.gap_repairs.of(slot) {
             one.is_reading = false;
             match read.as_deref() {
@@ -311,7 +306,7 @@ impl LogSpace {
             && self.refill(context, slot, entry, now)
         {
             context.metrics.maintenance.entries_refetched += 1;
-            let last = context.groups.replicas[slot as usize].raft.last_index();
+            let last = context.groups[slot].raft.last_index();
             if let Some(one) = self.gap_repairs.of(slot) {
                 one.asked = None;
                 // The entry did not come from a leader, so there is no need to wait for one before
@@ -341,7 +336,7 @@ impl LogSpace {
         entry: Entry,
         now: Time,
     ) -> bool {
-        let replica = &mut context.groups.replicas[slot as usize];
+        let replica = &mut context.groups[slot];
         let held = context.io.wal.entries(replica.group.0);
         // An entry beyond the end of the log on disk replaces nothing, so it is appended in the
         // normal way.

@@ -40,7 +40,7 @@ impl LogSpace {
                 return;
             }
             moved += context.io.wal.group_bytes(group);
-            if !self.relocate_group(context, GroupId(group)) {
+            if !Self::relocate_group(context, GroupId(group)) {
                 return;
             }
         }
@@ -50,11 +50,8 @@ impl LogSpace {
     /// size.
     fn has_room_for_unfinished<I: Interfaces>(&self, context: &Context<'_, I>) -> bool {
         let unfinished = context.groups.replicas.iter().map(|replica| {
-            let finished = replica.commit.max(replica.applied);
-            context
-                .io
-                .wal
-                .bytes_from(replica.group.0, finished.next().0)
+            let first = replica.commit.max(replica.applied).next();
+            context.io.wal.bytes_from(replica.group.0, first.0)
         });
         let (_, segments) = context.io.wal.segments();
         unfinished.sum::<u64>() <= context.io.wal.segment_bytes() * segments as u64 / 2
@@ -65,7 +62,7 @@ impl LogSpace {
     fn unfinished_bytes<I: Interfaces>(&self, context: &Context<'_, I>, group: u64) -> Option<u64> {
         let (first, count) = context.io.wal.entries(group)?;
         let slot = *context.groups.slots.get(&GroupId(group))?;
-        let replica = &context.groups.replicas[slot as usize];
+        let replica = &context.groups[slot];
         let last = Index(first + count - 1);
         let is_unfinished = Index(first) > replica.commit.max(replica.applied);
         let is_quiet = replica.is_sound()
@@ -76,11 +73,7 @@ impl LogSpace {
         (is_unfinished && is_quiet && fits).then_some(bytes)
     }
 
-    fn relocate_group<I: Interfaces>(
-        &mut self,
-        context: &mut Context<'_, I>,
-        group: GroupId,
-    ) -> bool {
+    fn relocate_group<I: Interfaces>(context: &mut Context<'_, I>, group: GroupId) -> bool {
         let Some((first, count)) = context.io.wal.entries(group.0) else {
             return false;
         };

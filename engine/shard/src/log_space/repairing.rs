@@ -149,7 +149,7 @@ impl LogSpace {
         now: Time,
     ) -> bool {
         while let Some(&(slot, index)) = repair.missing.last() {
-            let replica = &context.groups.replicas[slot as usize];
+            let replica = &context.groups[slot];
             let Some(term) = replica.raft.term_at(Index(index)) else {
                 return false;
             };
@@ -181,14 +181,8 @@ impl LogSpace {
                 return false;
             }
             repair.from = context.other_peer(repair.from);
-            repair.asked = context.ask(
-                repair.from,
-                slot,
-                ENTRY,
-                index,
-                0,
-                limits::FETCH_PIECE_BYTES,
-            );
+            let bytes = limits::FETCH_PIECE_BYTES;
+            repair.asked = context.ask(repair.from, slot, ENTRY, index, 0, bytes);
             repair.asked_at = now;
             return true;
         }
@@ -216,7 +210,7 @@ impl LogSpace {
         let Some(&(slot, index)) = repair.missing.last() else {
             return true;
         };
-        let replica = &context.groups.replicas[slot as usize];
+        let replica = &context.groups[slot];
         let is_it = (head.group, head.number) == (replica.group.0, index);
         let term = replica.raft.term_at(Index(index));
         let answer = lone_entry(bulk, Index(index)).filter(|entry| Some(entry.term) == term);

@@ -37,20 +37,12 @@ impl LogSpace {
             }
             let presses = context.io.presses(context.setup);
             holders.clear();
-            context
-                .io
-                .wal
-                .oldest(&mut |group, first, last| holders.push((group, first, last)));
+            let wal = &mut context.io.wal;
+            wal.oldest(&mut |group, first, last| holders.push((group, first, last)));
             let mut stay = Vec::new();
             for &(group, first, last) in &holders {
-                if !self.release(
-                    context,
-                    snapshots,
-                    history,
-                    GroupId(group),
-                    first..=last,
-                    presses,
-                ) {
+                let (id, entries) = (GroupId(group), first..=last);
+                if !Self::release(context, snapshots, history, id, entries, presses) {
                     stay.push(group);
                 }
             }
@@ -66,7 +58,6 @@ impl LogSpace {
     /// Releases as many of a group's `entries` as are no longer needed. Returns true
     /// if it released all of them.
     fn release<I: Interfaces>(
-        &mut self,
         context: &mut Context<'_, I>,
         snapshots: &mut Snapshots,
         history: &mut Histories,
@@ -78,7 +69,7 @@ impl LogSpace {
         let Some(slot) = context.groups.slots.get(&group).copied() else {
             return false;
         };
-        let replica = &mut context.groups.replicas[slot as usize];
+        let replica = &mut context.groups[slot];
         let manifest = replica.files.manifest.as_ref();
         let covered = manifest.map_or(0, |manifest| manifest.last.index.0);
         if covered < last && (presses || !replica.files.is_snapshot_premature()) {

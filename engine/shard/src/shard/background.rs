@@ -110,7 +110,7 @@ impl Background {
         // Chapters get more time as the state that waits for them approaches its memory limit.
         let snapshot_bytes = context.turn.write_queue.snapshot_bytes;
         let slot = self.snapshots.maintenance.first_in_progress();
-        let replica = slot.map(|slot| &context.groups.replicas[slot as usize]);
+        let replica = slot.map(|slot| &context.groups[slot]);
         let (waits, most) = replica.map_or((0, 0), |replica| replica.backlog(snapshot_bytes));
         let quarters = (4 * waits).checked_div(most).unwrap_or(0);
         let hurries = replica.is_some_and(|replica| replica.needs_chapters_soon(snapshot_bytes));

@@ -65,7 +65,7 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
     /// can skip them.
     pub fn take_touched(&mut self, touched: &mut Vec<u32>) {
         for slot in &self.shared.turn.touched {
-            self.shared.groups.replicas[*slot as usize].is_touched = false;
+            self.shared.groups[*slot].is_touched = false;
         }
         touched.append(&mut self.shared.turn.touched);
     }

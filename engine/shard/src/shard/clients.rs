@@ -19,7 +19,7 @@ use crate::shard::background::Background;
 use crate::shard::membership::orders::CORE;
 use crate::shard::reads::queues::{Reads, Serving};
 use crate::shard::reads::{CANCEL, CLAIM, PROBE};
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::shard::status::report_queue::ReportQueue;
 use crate::snapshot::old_history::OldHistories;
 use crate::turn::Turn;
@@ -38,7 +38,7 @@ impl Clients {
     /// Handles a request. Returns false if it is malformed.
     pub(super) fn request(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         io: &mut Io<impl Device, impl Transport>,
         background: &mut Background,
         connection: ConnectionId,
@@ -90,7 +90,7 @@ impl Clients {
         } else if head.operation == UNFINISHED {
             (self.reports).asked_for_report(&mut shared.turn, connection, &head, &frame.bulk);
         } else {
-            let replica = &mut shared.groups.replicas[slot as usize];
+            let replica = &mut shared.groups[slot];
             let (replies, waiting) = (&mut shared.turn.replies, &mut shared.turn.waiting);
             let received = receive::accept(replica, replies, waiting, connection, head, frame, now);
             if received != Received::Done {
@@ -104,7 +104,7 @@ impl Clients {
     /// replica that has accepted it, if it must be passed on to its next stage.
     fn request_without_slot(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         transport: &impl Transport,
         connection: ConnectionId,
         head: RequestHead,
@@ -130,13 +130,13 @@ impl Clients {
     #[inline]
     fn accepted(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         transport: &impl Transport,
         old: &mut OldHistories,
         slot: u32,
         now: Time,
     ) {
-        let replica = &mut shared.groups.replicas[slot as usize];
+        let replica = &mut shared.groups[slot];
         if let Some(read) = receive::take_local(replica) {
             self.reads.queue(shared, transport, slot, read, now);
             return;
@@ -154,7 +154,7 @@ impl Clients {
     /// Gives the reads their share of the turn that started at `began`.
     pub(super) fn read(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         io: &mut Io<impl Device, impl Transport>,
         background: &mut Background,
         began: Time,

@@ -11,7 +11,7 @@ use crate::io::DynIo;
 use crate::shard::disk_loss::admission::Admission;
 use crate::shard::disk_loss::comparison::Comparisons;
 use crate::shard::disk_loss::peer_positions::PeerPositions;
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 
 /// One shard's state for detecting a loss of data, and for continuing after it.
 pub(crate) struct DiskLoss {
@@ -32,7 +32,7 @@ impl DiskLoss {
     /// Begins the checks of this node's disk, once all replicas have started.
     pub(crate) fn begin(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         io: &mut DynIo<'_>,
         now: Time,
     ) {

@@ -11,13 +11,13 @@ use crate::io::DynWal;
 use crate::peers::packet::{self, PacketError};
 use crate::peers::relay::Label;
 use crate::shard::disk_loss::comparison::Comparisons;
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::shard::sites::relay;
 use crate::turn::decide;
 
 /// Handles an envelope. Returns false if it is malformed or did not come from a peer.
 pub(super) fn receive(
-    shared: &mut Shared<impl StateMachine>,
+    shared: &mut SharedState<impl StateMachine>,
     comparisons: &mut Comparisons,
     wal: &dyn DynWal,
     connection: ConnectionId,
@@ -52,7 +52,7 @@ pub(super) fn receive(
 }
 
 fn receive_packet(
-    shared: &mut Shared<impl StateMachine>,
+    shared: &mut SharedState<impl StateMachine>,
     comparisons: &mut Comparisons,
     wal: &dyn DynWal,
     from: NodeId,
@@ -67,7 +67,7 @@ fn receive_packet(
     };
     let message = packet::decode(relayed, &received.bulk, &mut shared.turn.stash)?;
     relay::forward(shared, from, slot, received, &label, now);
-    let replica = &shared.groups.replicas[slot as usize];
+    let replica = &shared.groups[slot];
     if label.receivers.contains(&shared.setup.node)
         && matches!(message.body, Body::Append(_))
         && replica.raft.follows(label.leader, message.term)
@@ -81,7 +81,7 @@ fn receive_packet(
 /// Passes a message, whose entries are in `turn.stash`, to a group's Raft instance. A follower
 /// that is short of memory drops an append with entries, and its leader sends them again.
 fn step(
-    shared: &mut Shared<impl StateMachine>,
+    shared: &mut SharedState<impl StateMachine>,
     comparisons: &mut Comparisons,
     wal: &dyn DynWal,
     from: NodeId,
@@ -89,10 +89,10 @@ fn step(
     message: &Message,
     now: Time,
 ) {
-    let last_term = shared.groups.replicas[slot as usize].raft.last_id().term;
+    let last_term = shared.groups[slot].raft.last_id().term;
     let must_compare = era::is_later(message.term, last_term)
         && !comparisons.may_follow(shared, wal, from, slot, message);
-    let replica = &mut shared.groups.replicas[slot as usize];
+    let replica = &mut shared.groups[slot];
     let is_dropped = !shared.turn.stash.is_empty()
         && shared.turn.write_queue.snapshot_bytes > 0
         && replica.is_overrun()

@@ -15,7 +15,7 @@ use crate::peers::Peer;
 use crate::peers::balance::Standing;
 use crate::peers::cluster_time::AgreedClock;
 use crate::shard::Shard;
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::shard::sites::{residency, succession};
 use crate::shard::status::condition;
 use crate::turn::persist::Persisted;
@@ -79,7 +79,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
 
 /// Sends heartbeats to the peers, and checks which peers are alive. The groups are informed only
 /// when that changes.
-fn send_heartbeats(shared: &mut Shared<impl StateMachine>, is_full: bool, now: Time) {
+fn send_heartbeats(shared: &mut SharedState<impl StateMachine>, is_full: bool, now: Time) {
     let (timeout, mut changed) = (shared.setup.election_timeout, false);
     let fitness = shared.metrics.health.fitness();
     for peer in shared.cluster.peers.iter_mut() {
@@ -106,16 +106,16 @@ fn send_heartbeats(shared: &mut Shared<impl StateMachine>, is_full: bool, now: T
     }
 }
 
-fn tick(shared: &mut Shared<impl StateMachine>, slot: u32, now: Time) {
+fn tick(shared: &mut SharedState<impl StateMachine>, slot: u32, now: Time) {
     succession::rank_as_successor(shared, slot as usize);
-    let replica = &mut shared.groups.replicas[slot as usize];
+    let replica = &mut shared.groups[slot];
     replica.raft.tick(now, &shared.cluster.liveness);
     decide::carry(replica, slot, &mut shared.turn, now);
 }
 
 /// Measures the health of this core and its links at a heartbeat that came `late` nanoseconds
 /// after it was due.
-fn examine(shared: &mut Shared<impl StateMachine>, late: u64, is_writing: bool, now: Time) {
+fn examine(shared: &mut SharedState<impl StateMachine>, late: u64, is_writing: bool, now: Time) {
     let interval = shared.setup.heartbeat_interval;
     let (mut peers, mut silent) = (0, 0);
     for peer in shared.cluster.peers.iter_mut() {
@@ -165,7 +165,7 @@ fn free_receive_buffers(
 }
 
 /// Starts leadership transfers for the groups that another node should lead.
-fn rebalance(shared: &mut Shared<impl StateMachine>, is_full: bool, now: Time) {
+fn rebalance(shared: &mut SharedState<impl StateMachine>, is_full: bool, now: Time) {
     let (cluster, metrics) = (&mut shared.cluster, &mut shared.metrics);
     let fitness = metrics.health.measured();
     let others = cluster.peers.iter().count();
@@ -188,7 +188,7 @@ fn rebalance(shared: &mut Shared<impl StateMachine>, is_full: bool, now: Time) {
         metrics.health.gave_up(fitness, now);
     }
     for (slot, to) in wanted {
-        let replica = &mut shared.groups.replicas[slot as usize];
+        let replica = &mut shared.groups[slot];
         let target = replica.raft.membership().target();
         let may_lead = is_full || target.is_none_or(|target| target.lets_lead(to));
         let is_permitted = cluster.permits_peer(&replica.machine, to);

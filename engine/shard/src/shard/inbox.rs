@@ -15,7 +15,7 @@ use crate::peers::cluster_time::AgreedClock;
 use crate::peers::question::{CLOCK, DISTANCES, ENCRYPTION, LOG_END, POSITION, SITE, STANDINGS};
 use crate::shard::membership::orders::{self, CORE};
 use crate::shard::reads::demands;
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::shard::sites::succession;
 use crate::shard::status::report_queue::ReportRequest;
 use crate::shard::status::{ShardView, inspect, unfinished};
@@ -242,7 +242,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
         };
         let slot = self.shared.groups.slots.get(&GroupId(head.group)).copied();
         if let Some(slot) = slot.filter(|_| head.operation == UNFINISHED) {
-            let Shared { groups, turn, .. } = &mut self.shared;
+            let SharedState { groups, turn, .. } = &mut self.shared;
             return unfinished::answer(groups, turn, connection, &head, slot, now, clock.wall());
         }
         let answer = match (head.group, head.operation) {

@@ -14,7 +14,7 @@ use raft::state_machine::StateMachine;
 
 use crate::group::Groups;
 use crate::peers::balance::successor;
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::turn::reply::Status;
 use crate::turn::{Turn, decide};
 
@@ -47,7 +47,7 @@ impl Shutdown {
     /// Implements [`crate::Shard::leave`].
     pub(super) fn advance(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         now: Time,
     ) -> Option<Time> {
         let mut leaving = match self.leaving {
@@ -71,7 +71,7 @@ impl Shutdown {
     /// Implements [`crate::Shard::linger`].
     pub(super) fn linger(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         now: Time,
         operations: &'static [u8],
     ) -> Time {
@@ -96,7 +96,7 @@ impl Shutdown {
         let Some(operations) = self.leaving.and_then(|leaving| leaving.operations) else {
             return;
         };
-        let replica = &mut groups.replicas[slot as usize];
+        let replica = &mut groups[slot];
         let waiting = std::mem::take(&mut replica.waiting).into_iter();
         let (taken, late) = waiting.partition(|it| operations.contains(&it.head.operation));
         replica.waiting = late;
@@ -106,7 +106,7 @@ impl Shutdown {
     }
 }
 
-fn begin_to_leave(shared: &mut Shared<impl StateMachine>, now: Time) -> Leaving {
+fn begin_to_leave(shared: &mut SharedState<impl StateMachine>, now: Time) -> Leaving {
     shared.metrics.health.leaves();
     let fitness = shared.metrics.health.fitness();
     for peer in shared.cluster.peers.iter_mut() {
@@ -126,10 +126,10 @@ fn begin_to_leave(shared: &mut Shared<impl StateMachine>, now: Time) -> Leaving 
 
 /// Requests a transfer for each group that this core leads. Returns whether a transfer was
 /// begun, and whether a leadership is left that another node could take.
-fn hand_over(shared: &mut Shared<impl StateMachine>, now: Time) -> (bool, bool) {
+fn hand_over(shared: &mut SharedState<impl StateMachine>, now: Time) -> (bool, bool) {
     let (mut offered, mut is_waiting) = (false, false);
     for slot in 0..shared.groups.replicas.len() as u32 {
-        let replica = &mut shared.groups.replicas[slot as usize];
+        let replica = &mut shared.groups[slot];
         if replica.raft.role() != Role::Leader {
             continue;
         }

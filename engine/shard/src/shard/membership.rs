@@ -34,7 +34,7 @@ use crate::peers::round_trip::election_timeout;
 use crate::setup::Setup;
 use crate::shard::disk_loss::admission;
 use crate::shard::disk_loss::peer_positions::PeerPositions;
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::turn::decide;
 
 /// The maximum number of peers of one core.
@@ -90,7 +90,7 @@ impl Members {
     /// changes. Call it at every heartbeat.
     pub(super) fn tend(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         positions: &mut PeerPositions,
         history: &Histories,
         io: &mut DynIo<'_>,
@@ -116,7 +116,7 @@ impl Members {
     /// Makes the node a peer, unless it already is one or the limit of peers is reached.
     pub(super) fn add_peer(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         positions: &mut PeerPositions,
         node: NodeId,
     ) {
@@ -137,7 +137,7 @@ impl Members {
 
     fn follow_round_trips(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         transport: &mut dyn Transport,
         now: Time,
     ) {
@@ -161,7 +161,7 @@ impl Members {
 
     fn follow_configurations(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         positions: &mut PeerPositions,
         history: &Histories,
         io: &mut DynIo<'_>,
@@ -195,7 +195,7 @@ impl Members {
     /// started. Their certificates would otherwise still be accepted.
     fn refuse_retired(
         &mut self,
-        shared: &Shared<impl StateMachine>,
+        shared: &SharedState<impl StateMachine>,
         transport: &mut dyn Transport,
     ) {
         let replicas = &shared.groups.replicas;
@@ -214,7 +214,7 @@ impl Members {
 
     fn meet(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         positions: &mut PeerPositions,
         transport: &mut dyn Transport,
         node: NodeId,
@@ -229,7 +229,7 @@ impl Members {
 
     fn part(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         history: &Histories,
         io: &mut DynIo<'_>,
         node: NodeId,

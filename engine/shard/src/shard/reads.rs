@@ -19,7 +19,7 @@ use raft::state_machine::StateMachine;
 use crate::group::replica::Request;
 use crate::shard::membership::orders::CORE;
 use crate::shard::reads::queues::Reads;
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::turn::Turn;
 
 /// The group number of a request that asks whether a read is in progress; see [`about`].
@@ -50,14 +50,14 @@ impl Reads {
     /// Takes a read that the replica in `slot` is fresh enough to answer.
     pub(super) fn queue(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         transport: &impl Transport,
         slot: u32,
         read: Request,
         now: Time,
     ) {
         let holder = transport.holder(read.connection);
-        let replica = &shared.groups.replicas[slot as usize];
+        let replica = &shared.groups[slot];
         self.push(replica, slot, read, holder, &mut shared.turn.replies, now);
     }
 
@@ -84,7 +84,7 @@ impl Reads {
     /// Answers a request to [`CLAIM`]. With certificates, only nodes may send one.
     pub(super) fn asked_about_claim(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         transport: &impl Transport,
         connection: ConnectionId,
         head: &RequestHead,
@@ -92,7 +92,7 @@ impl Reads {
         now: Time,
     ) {
         let slot = shared.groups.slots.get(&GroupId(0));
-        let leader = slot.and_then(|slot| shared.groups.replicas[*slot as usize].raft.leader());
+        let leader = slot.and_then(|slot| shared.groups[*slot].raft.leader());
         let leads = leader == Some(shared.setup.node);
         let answer = match transport.holder(connection) {
             Some(holder) if !holder.is_node() => Err(Status::UnknownGroup),

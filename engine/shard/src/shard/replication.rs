@@ -14,7 +14,7 @@ use crate::limits;
 use crate::peers::catch_up::{Behind, CatchUp, Waiting};
 use crate::peers::packet;
 use crate::shard::background::Background;
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::shard::sites::{Sites, relay};
 use crate::turn::replicate::{Packed, entry_of, fits, pack_append, pack_message};
 use crate::turn::{apply, decide};
@@ -30,7 +30,7 @@ impl Replication {
     /// messages.
     pub(super) fn send(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         io: &mut Io<impl Device, impl Transport>,
         background: &mut Background,
         sites: &mut Sites,
@@ -72,7 +72,7 @@ impl Replication {
 
     fn send_outbound(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         io: &mut Io<impl Device, impl Transport>,
         sites: &mut Sites,
         now: Time,
@@ -81,7 +81,7 @@ impl Replication {
         outbound.retain(|(to, slot, message)| !sites.withholds(shared, *to, *slot, message, now));
         relay::pack_relayed(shared, &mut outbound, now);
         for (to, slot, message) in outbound.drain(..) {
-            let replica = &shared.groups.replicas[slot as usize];
+            let replica = &shared.groups[slot];
             let Some(peer) = shared
                 .cluster
                 .peers
@@ -121,14 +121,14 @@ impl Replication {
     /// can be started.
     fn catch_up(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         wal: &mut Wal<impl Device>,
         to: NodeId,
         slot: u32,
         message: Message,
         now: Time,
     ) {
-        let group = shared.groups.replicas[slot as usize].group;
+        let group = shared.groups[slot].group;
         let entries = match &message.body {
             Body::Append(append) => append.entries(),
             _ => None,
@@ -154,9 +154,9 @@ impl Replication {
 
     /// Notifies the groups whose appends were returned to Raft that they may retry, as far as log
     /// reads are available.
-    pub(super) fn ask_again(&mut self, shared: &mut Shared<impl StateMachine>, now: Time) {
+    pub(super) fn ask_again(&mut self, shared: &mut SharedState<impl StateMachine>, now: Time) {
         for (to, slot) in self.catch_up.may_ask_again() {
-            let replica = &mut shared.groups.replicas[slot as usize];
+            let replica = &mut shared.groups[slot];
             replica.raft.payload_ready(to);
             decide::carry(replica, slot, &mut shared.turn, now);
         }
@@ -165,7 +165,7 @@ impl Replication {
     /// Informs Raft that an append was not sent because its entries could not be read.
     fn give_back(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         to: NodeId,
         slot: u32,
         message: &Message,
@@ -174,7 +174,7 @@ impl Replication {
         let Body::Append(append) = &message.body else {
             return;
         };
-        let replica = &mut shared.groups.replicas[slot as usize];
+        let replica = &mut shared.groups[slot];
         replica.raft.payload_missing(to, append.first());
         self.catch_up.gave_back(to, slot);
         decide::carry(replica, slot, &mut shared.turn, now);
@@ -184,7 +184,7 @@ impl Replication {
     /// remainder, followed by the appends that waited for it.
     fn caught_up(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         sites: &mut Sites,
         waiting: &Waiting,
         behind: Behind,
@@ -210,7 +210,7 @@ impl Replication {
         else {
             return;
         };
-        let replica = &shared.groups.replicas[waiting.slot as usize];
+        let replica = &shared.groups[waiting.slot];
         let (group, term) = (replica.group, waiting.message.term);
         if replica.raft.role() != Role::Leader || replica.raft.term() != term {
             // This node no longer leads in the message's term, and a peer that knows this must not

@@ -15,7 +15,7 @@ use crate::setup::Setup;
 use crate::turn::{Turn, decide};
 
 /// The parts of one shard that most of its components read or change.
-pub(crate) struct Shared<M> {
+pub(crate) struct SharedState<M> {
     pub(crate) setup: Setup,
     pub(crate) groups: Groups<M>,
     pub(crate) cluster: Cluster,
@@ -23,7 +23,7 @@ pub(crate) struct Shared<M> {
     pub(crate) metrics: Metrics,
 }
 
-impl<M: StateMachine> Shared<M> {
+impl<M: StateMachine> SharedState<M> {
     /// Lends these parts and the I/O interfaces to a background service.
     pub(crate) fn context<'a, D: Device, T: Transport>(
         &'a mut self,
@@ -48,7 +48,7 @@ impl<M: StateMachine> Shared<M> {
         question: impl FnOnce(&mut Raft) -> R,
     ) -> Option<R> {
         let slot = *self.groups.slots.get(&group)?;
-        let replica = &mut self.groups.replicas[slot as usize];
+        let replica = &mut self.groups[slot];
         let answer = question(&mut replica.raft);
         decide::carry(replica, slot, &mut self.turn, now);
         Some(answer)

@@ -23,7 +23,7 @@ use bytes::Bytes;
 use net::fetch::{PartHead, PartStatus};
 use raft::ids::{NodeId, Time};
 use raft::state_machine::StateMachine;
-use wal::archive::{ArchiveError, Contents, FileKind, Name};
+use wal::archive::{ArchiveError, Contents, Name};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::bucket::Bucket;
@@ -31,7 +31,7 @@ use crate::context::{Context, Interfaces};
 use crate::group::chapter_list::ChapterList;
 use crate::group::fault::{Fault, FaultKind};
 use crate::group::group_files::Lent;
-use crate::group::manifest::FileId;
+use crate::group::manifest::{FileId, chapter_name};
 use crate::limits;
 use crate::peers::question::kind_number;
 use crate::snapshot::Snapshots;
@@ -47,6 +47,17 @@ struct Refetch {
     from: NodeId,
     progress_at: Time,
     tries: u32,
+}
+
+impl Refetch {
+    /// Discards the pieces that have arrived, and fetches the chapter from the next peer.
+    fn begin_anew<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
+        let (name, file) = (self.inward.name, self.inward.file);
+        context.io.archive.abandon(now.0, name);
+        self.inward = Inward::new(name, file);
+        self.from = context.other_peer(self.from);
+        self.progress_at = now;
+    }
 }
 
 /// The progress of one shard's chapter scrub.
@@ -91,20 +102,11 @@ impl ChapterScrub {
     }
 }
 
-impl Snapshots {
-    fn chapter_name<I: Interfaces>(
-        &self,
-        context: &Context<'_, I>,
-        slot: u32,
-        chapter: usize,
-    ) -> Name {
-        Name {
-            group: context.groups.replicas[slot as usize].group.0,
-            kind: FileKind::Chapter,
-            number: chapter as u64,
-        }
-    }
+fn name_of<I: Interfaces>(context: &Context<'_, I>, slot: u32, chapter: usize) -> Name {
+    chapter_name(context.groups[slot].group.0, chapter as u64)
+}
 
+impl Snapshots {
     /// Continues reading chapters and fetching replacements.
     pub(crate) fn scrub_chapters<I: Interfaces>(
         &mut self,
@@ -125,7 +127,7 @@ impl Snapshots {
         if bucket.take(bytes, now).is_err() {
             return;
         }
-        let name = self.chapter_name(context, self.chapter_scrub.slot, self.chapter_scrub.chapter);
+        let name = name_of(context, self.chapter_scrub.slot, self.chapter_scrub.chapter);
         let bytes = usize::try_from(bytes).expect("a piece is small");
         let offset = self.chapter_scrub.offset;
         self.chapter_scrub.is_asked = context.io.archive.read(now.0, name, offset, bytes, TOKEN);
@@ -185,7 +187,7 @@ impl Snapshots {
         let Some(file) = chapter_scrub.file else {
             return;
         };
-        let replica = &context.groups.replicas[slot as usize];
+        let replica = &context.groups[slot];
         if replica.files.chapters.chapter(chapter as u64) != Some(file) {
             chapter_scrub.turn_to(slot, chapter);
             return;
@@ -200,7 +202,7 @@ impl Snapshots {
                 chapter_scrub.hasher.digest128() == file.hash
             }
             Err(error) => {
-                let name = self.chapter_name(context, slot, chapter);
+                let name = name_of(context, slot, chapter);
                 if self.maintenance.shortages.note(name, error, false, now) {
                     // The process lacked a resource, so the chapter may be intact. The next pass
                     // reads it again.
@@ -211,10 +213,8 @@ impl Snapshots {
         };
         self.chapter_scrub.turn_to(slot, chapter + 1);
         context.metrics.maintenance.chapters_scrubbed += 1;
-        context
-            .io
-            .archive
-            .judge(self.chapter_name(context, slot, chapter), found);
+        let name = name_of(context, slot, chapter);
+        context.io.archive.judge(name, found);
         if !found {
             self.chapter_corrupted(context, slot, chapter, file, now);
         }
@@ -230,13 +230,10 @@ impl Snapshots {
         file: FileId,
         now: Time,
     ) {
-        let name = self.chapter_name(context, slot, chapter);
+        let name = name_of(context, slot, chapter);
         context.metrics.maintenance.chapters_corrupt += 1;
-        let is_told = context
-            .metrics
-            .faults
-            .iter()
-            .any(|fault| fault.name == name);
+        let mut faults = context.metrics.faults.iter();
+        let is_told = faults.any(|fault| fault.name == name);
         if !is_told && context.metrics.faults.len() < limits::DAMAGE_TOLD_MAX {
             let why = FaultKind::Hash;
             context.metrics.faults.push(Fault { name, why });
@@ -257,7 +254,7 @@ impl Snapshots {
         let Some(mut refetch) = self.chapter_scrub.refetch.take() else {
             return;
         };
-        let files = &context.groups.replicas[refetch.slot as usize].files;
+        let files = &context.groups[refetch.slot].files;
         let is_wanted =
             files.chapters.chapter(refetch.inward.name.number) == Some(refetch.inward.file);
         let patience = context.setup.patience();
@@ -268,7 +265,7 @@ impl Snapshots {
             return;
         }
         if is_stuck {
-            self.begin_refetch_anew(context, &mut refetch, now);
+            refetch.begin_anew(context, now);
         }
         let Inward { name, file, .. } = refetch.inward;
         while refetch.inward.asked.len() < limits::FETCH_WINDOW
@@ -295,22 +292,9 @@ impl Snapshots {
             // The peer's copy is corrupt too, so try the next peer.
             context.metrics.maintenance.corrupt_files += 1;
             refetch.tries += 1;
-            self.begin_refetch_anew(context, &mut refetch, now);
+            refetch.begin_anew(context, now);
         }
         self.chapter_scrub.refetch = Some(refetch);
-    }
-
-    fn begin_refetch_anew<I: Interfaces>(
-        &mut self,
-        context: &mut Context<'_, I>,
-        refetch: &mut Refetch,
-        now: Time,
-    ) {
-        let (name, file) = (refetch.inward.name, refetch.inward.file);
-        context.io.archive.abandon(now.0, name);
-        refetch.inward = Inward::new(name, file);
-        refetch.from = context.other_peer(refetch.from);
-        refetch.progress_at = now;
     }
 
     /// Handles a piece of a replacement chapter from a peer. Returns false if the scrub has no
@@ -350,7 +334,7 @@ impl Snapshots {
         let Some(refetch) = self.chapter_scrub.refetch.take_if(is_it) else {
             return false;
         };
-        let replica = &mut context.groups.replicas[refetch.slot as usize];
+        let replica = &mut context.groups[refetch.slot];
         let lent = Arc::new(Lent(contents.clone()));
         if replica.machine.replace_chapter(name.number, lent).is_ok() {
             context.metrics.maintenance.chapters_repaired += 1;
@@ -375,7 +359,7 @@ impl Snapshots {
         };
         context.metrics.maintenance.archive_failures += 1;
         refetch.tries += 1;
-        self.begin_refetch_anew(context, &mut refetch, now);
+        refetch.begin_anew(context, now);
         self.chapter_scrub.refetch = Some(refetch);
         true
     }

@@ -226,7 +226,7 @@ impl Fetch {
 
     /// Switches a replica that lacks chapters between its own snapshot and a peer's newest.
     fn alternate<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
-        let replica = &context.groups.replicas[self.slot as usize];
+        let replica = &context.groups[self.slot];
         let files = &replica.files;
         let own = files.manifest.as_ref().filter(|own| {
             files.lacks_chapters() && own.last.index == replica.applied && own.last == self.want
@@ -301,7 +301,7 @@ impl Snapshots {
                 }
                 FetchStep::Fails => {
                     fetch.tries += 1;
-                    if fetch.tries >= limits::FETCH_TRIES_MAX && !self.is_void(context, fetch.slot)
+                    if fetch.tries >= limits::FETCH_TRIES_MAX && !context.groups[fetch.slot].is_void
                     {
                         let fetch = list.swap_remove(at);
                         self.give_up_fetch(context, &fetch, now());
@@ -328,10 +328,6 @@ impl Snapshots {
         wants
     }
 
-    fn is_void<I: Interfaces>(&self, context: &Context<'_, I>, slot: u32) -> bool {
-        context.groups.replicas[slot as usize].is_void
-    }
-
     fn give_up_fetch<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -340,16 +336,14 @@ impl Snapshots {
     ) {
         self.let_go(context, fetch, now);
         context.metrics.maintenance.installs_failed += 1;
-        let replica = &mut context.groups.replicas[fetch.slot as usize];
+        let replica = &mut context.groups[fetch.slot];
         replica.raft.snapshot_failed(fetch.want);
         decide::carry(replica, fetch.slot, context.turn, now);
     }
 
     /// Ends a fetch, and discards its incomplete file.
     fn let_go<I: Interfaces>(&mut self, context: &mut Context<'_, I>, fetch: &Fetch, now: Time) {
-        context.groups.replicas[fetch.slot as usize]
-            .files
-            .is_fetching = false;
+        context.groups[fetch.slot].files.is_fetching = false;
         if let FetchStage::Files(gathering) = &fetch.stage
             && let Some(inward) = &gathering.inward
         {
@@ -365,10 +359,7 @@ impl Snapshots {
         slice: &mut Slice,
         now: &dyn Fn() -> Time,
     ) -> FetchStep {
-        if !context.groups.replicas[fetch.slot as usize]
-            .files
-            .is_fetching
-        {
+        if !context.groups[fetch.slot].files.is_fetching {
             let now = now();
             if now.since(fetch.wanted_at) < limits::SEAL_FIRST_NS
                 && self.holds_unsealed(context, history, fetch.slot)
@@ -376,9 +367,7 @@ impl Snapshots {
                 fetch.progress_at = now;
                 return FetchStep::Goes(Wants::Wait(Some(now.plus(limits::SEAL_BUSY_NS))));
             }
-            context.groups.replicas[fetch.slot as usize]
-                .files
-                .is_fetching = true;
+            context.groups[fetch.slot].files.is_fetching = true;
         }
         match &mut fetch.stage {
             FetchStage::Manifest { .. } => {
@@ -401,7 +390,7 @@ impl Snapshots {
         history: &mut Histories,
         slot: u32,
     ) -> bool {
-        let replica = &mut context.groups.replicas[slot as usize];
+        let replica = &mut context.groups[slot];
         let Some((first, count)) = context.io.wal.entries(replica.group.0) else {
             return false;
         };

@@ -117,11 +117,8 @@ impl OldHistories {
             })
         };
         let replicas = (0..).zip(&context.groups.replicas);
-        self.due.extend(
-            replicas
-                .filter(|(_, replica)| has_history(replica))
-                .map(|(slot, _)| slot),
-        );
+        let due = replicas.filter(|(_, replica)| has_history(replica));
+        self.due.extend(due.map(|(slot, _)| slot));
         let is_lost =
             |_: &u64, (_, at): &mut (u64, Time)| now.since(*at) > context.setup.patience();
         let lost = self.of_peers.extract_if(.., is_lost);
@@ -144,12 +141,9 @@ impl OldHistories {
             self.deliver(&mut context.groups.replicas);
             while let Some(slot) = self.due.pop_first() {
                 let conditions = self.conditions(context, offloading, slot, now);
-                let replica = &mut context.groups.replicas[slot as usize];
-                let Some(old) = replica
-                    .machine
-                    .old_history_mut()
-                    .filter(|_| !replica.is_void)
-                else {
+                let replica = &mut context.groups[slot];
+                let old = replica.machine.old_history_mut();
+                let Some(old) = old.filter(|_| !replica.is_void) else {
                     continue;
                 };
                 old.advance(&conditions, &mut orders);
@@ -163,22 +157,14 @@ impl OldHistories {
                 let (restores, group) = (replica.restores, replica.group.0);
                 for (token, file, order) in orders.drain(..) {
                     self.last_token += 1;
-                    self.askers.insert(
-                        self.last_token,
-                        Asker {
-                            slot,
-                            restores,
-                            token,
-                        },
-                    );
-                    self.submit(
-                        context,
-                        offloading,
+                    let asker = Asker {
                         slot,
-                        chapter_name(group, file),
-                        order,
-                        now,
-                    );
+                        restores,
+                        token,
+                    };
+                    self.askers.insert(self.last_token, asker);
+                    let name = chapter_name(group, file);
+                    self.submit(context, offloading, slot, name, order, now);
                 }
             }
         }
@@ -210,18 +196,16 @@ impl OldHistories {
         slot: u32,
         now: Time,
     ) -> Conditions {
-        let (replica, mut conditions) = (
-            &context.groups.replicas[slot as usize],
-            Conditions::default(),
-        );
+        let replica = &context.groups[slot];
+        let mut conditions = Conditions::default();
         let leads = |term| (replica.raft.role(), replica.raft.term()) == (Role::Leader, term);
         let led = offloading
             .led
             .get(&slot)
             .filter(|led| leads(led.term) && led.has_passed());
-        let peers = context.cluster.peers.iter();
+
         conditions.now = now.0;
-        conditions.peers = peers.filter(|peer| peer.connection.is_some()).count();
+        conditions.peers = context.cluster.peers.connected().count();
         conditions.has_store = offloading.takes_orders();
         conditions.has_previous_store = offloading
             .store()
@@ -264,12 +248,7 @@ impl OldHistories {
             } => match source {
                 Source::Disk => self.reads.push_back((token, name, offset, bytes)),
                 Source::Peer(nth) => {
-                    let connected = context
-                        .cluster
-                        .peers
-                        .iter()
-                        .filter(|peer| peer.connection.is_some());
-                    let peer = connected.map(|peer| peer.node).nth(nth);
+                    let peer = context.cluster.peers.connected().nth(nth);
                     let kind = kind_number(FileKind::Chapter);
                     match peer.and_then(|peer| context.ask(peer, slot, kind, file, offset, bytes)) {
                         Some(id) => _ = self.of_peers.insert(id, (token, now)),
@@ -278,16 +257,14 @@ impl OldHistories {
                 }
                 _ => {
                     let is_previous = source == Source::PreviousStore;
-                    offloading.order(
-                        name.group,
-                        Order::ReadOld {
-                            token,
-                            is_previous,
-                            file,
-                            offset,
-                            bytes,
-                        },
-                    );
+                    let read = Order::ReadOld {
+                        token,
+                        is_previous,
+                        file,
+                        offset,
+                        bytes,
+                    };
+                    offloading.order(name.group, read);
                 }
             },
             FileOrder::Write(mut work) => {

@@ -17,22 +17,19 @@ use raft::ids::{GroupId, Index, NodeId, Time};
 use raft::old_history::INDEX_FILES;
 use rustc_hash::FxHashMap;
 use wal::archive::{ArchiveError, FileKind, Name};
-use wal::{OwnedRecord, ReadError};
 
 use crate::bucket::Bucket;
 use crate::context::{Context, Interfaces, Wants};
 use crate::group::chapter_list::ChapterList;
 use crate::group::lone_entry::lone_head;
 use crate::group::manifest::FileId;
+use crate::io::LogRead;
 use crate::limits;
 use crate::peers::question::{ENTRY, LEADING_TO, NEWEST, OLD_ENTRY, kind_of};
 use crate::snapshot::Snapshots;
 
 /// The bit that marks the token of a log read as belonging to a peer's request.
 pub(crate) const READ_BIT: u64 = 1 << 60;
-
-/// The result of a log read.
-type LogRead = Result<Vec<OwnedRecord>, ReadError>;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Ask {
@@ -264,16 +261,12 @@ impl Snapshots {
             let Some((connection, node, outgoing)) = self.serves.ready.pop_front() else {
                 break;
             };
-            let peer = context.cluster.peers.get_mut(node);
+            let peer = context.cluster.peers.get(node);
             let bytes: usize = outgoing.bulk.iter().map(Bytes::len).sum();
             if peer.is_some_and(|peer| peer.connection != Some(connection)) {
                 continue;
             }
-            let is_behind = context
-                .cluster
-                .peers
-                .get_mut(node)
-                .is_some_and(|peer| !peer.is_clear());
+            let is_behind = peer.is_some_and(|peer| !peer.is_clear());
             if is_behind {
                 self.serves.ready.push_back((connection, node, outgoing));
                 continue;
@@ -368,7 +361,7 @@ impl Snapshots {
         slot: u32,
         head: &FetchHead,
     ) -> FileLookup {
-        let replica = &context.groups.replicas[slot as usize];
+        let replica = &context.groups[slot];
         let files = &replica.files;
         let name = |kind, number| Name {
             group: head.group,

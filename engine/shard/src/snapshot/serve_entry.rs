@@ -21,11 +21,7 @@ impl Snapshots {
         now: Time,
     ) -> bool {
         let index = ask.head.number;
-        let held = slot.and_then(|slot| {
-            context.groups.replicas[slot as usize]
-                .window
-                .get(Index(index))
-        });
+        let held = slot.and_then(|slot| context.groups[slot].window.get(Index(index)));
         if let Some(entry) = held {
             let (head, payload) = (entry.head.as_bytes(), entry.payload.clone());
             self.serves.answer_entry(ask, entry.term.0, head, payload);
@@ -43,7 +39,7 @@ impl Snapshots {
                 // Gap repair gets no sealed entries, so that a replica that lost its snapshot does
                 // not replay the entire history.
                 let slot = slot.filter(|_| ask.term.is_none());
-                let sealed = slot.map(|slot| &context.groups.replicas[slot as usize].files.sealed);
+                let sealed = slot.map(|slot| &context.groups[slot].files.sealed);
                 match sealed.and_then(|sealed| sealed.entry(index).ok().flatten()) {
                     Some(entry) => {
                         let payload = entry.payload.into();
@@ -67,7 +63,7 @@ impl Snapshots {
         slot: u32,
         now: Time,
     ) -> bool {
-        let replica = &context.groups.replicas[slot as usize];
+        let replica = &context.groups[slot];
         let (index, sealed) = (ask.head.number, &replica.files.sealed);
         let log = context.io.wal.entries(ask.head.group);
         let log = log.map(|(first, count)| (first, first + count - 1));
@@ -94,7 +90,7 @@ impl Snapshots {
         slot: u32,
         head: &FetchHead,
     ) -> Option<u64> {
-        let replica = &context.groups.replicas[slot as usize];
+        let replica = &context.groups[slot];
         let (raft, index) = (&replica.raft, Index(head.number));
         let end = EntryId {
             term: Term(head.offset),
@@ -107,12 +103,7 @@ impl Snapshots {
         }
         // An earlier entry of the same term as the end always precedes it, even if it is stored
         // after a loss or before a snapshot.
-        Some(
-            replica
-                .shown_terms
-                .leading_to(index, end)
-                .unwrap_or(end.term)
-                .0,
-        )
+        let shown = replica.shown_terms.leading_to(index, end);
+        Some(shown.unwrap_or(end.term).0)
     }
 }

@@ -105,7 +105,7 @@ impl Snapshots {
         self.begin_states(context, offloading);
         let mut abandoned = Vec::new();
         for (&slot, upload) in &mut self.state_uploads.by_slot {
-            let replica = &context.groups.replicas[slot as usize];
+            let replica = &context.groups[slot];
             let (group, index) = (replica.group.0, upload.manifest.last.index.0);
             let stored = replica.files.sealed.stored().all().last();
             if (replica.raft.role(), replica.raft.term()) != (Role::Leader, upload.term)
@@ -158,7 +158,7 @@ impl Snapshots {
             ..
         } = offloading;
         states_due.retain(|&slot, at| {
-            let replica = &mut context.groups.replicas[slot as usize];
+            let replica = &mut context.groups[slot];
             let is_open =
                 !self.state_uploads.by_slot.contains_key(&slot) && !replica.files.is_plain;
             let Some(led) = led
@@ -203,7 +203,7 @@ impl Snapshots {
                 bytes,
             } => uploads.pieces.push_back((token, name, offset, bytes)),
             Event::StateEnded { index, is_stored } if uploads.is_pinned(slot, index) => {
-                let replica = &context.groups.replicas[slot as usize];
+                let replica = &context.groups[slot];
                 if let Some(led) = offloading.led.get_mut(&slot).filter(|_| is_stored) {
                     led.newest_state = led.newest_state.max(index);
                 }

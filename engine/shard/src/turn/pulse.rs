@@ -83,7 +83,7 @@ impl Turn {
         }
         let (now, wall) = (clock.now(), clock.wall());
         while let Some(slot) = self.pulses.next(wall) {
-            let replica = &mut groups.replicas[slot as usize];
+            let replica = &mut groups[slot];
             let Some((at, operation)) = replica.machine.due() else {
                 continue;
             };

@@ -17,7 +17,7 @@ impl Histories {
         reading: &mut Reading,
         now: Time,
     ) {
-        let replica = &context.groups.replicas[reading.slot as usize];
+        let replica = &context.groups[reading.slot];
         let answer = AnswerHead {
             next: Cursor {
                 index: reading.next.into(),
@@ -34,12 +34,10 @@ impl Histories {
         };
         let stamps = Stamps::without_entry(reading.began, now);
         self.reads.counts.history_reads += 1;
-        context
-            .turn
-            .replies
-            .answer(reading.connection, &reading.head, position, body, stamps);
-        context.turn.replies.count_last();
-        context.turn.replies.send(&mut context.io.transport);
+        let replies = &mut context.turn.replies;
+        replies.answer(reading.connection, &reading.head, position, body, stamps);
+        replies.count_last();
+        replies.send(&mut context.io.transport);
     }
 
     pub(super) fn refuse_history<I: Interfaces>(
@@ -47,13 +45,11 @@ impl Histories {
         context: &mut Context<'_, I>,
         reading: &Reading,
     ) {
-        let leader = context.groups.replicas[reading.slot as usize].raft.leader();
+        let leader = context.groups[reading.slot].raft.leader();
         self.reads.counts.history_refused += 1;
         let (connection, head) = (reading.connection, &reading.head);
-        context
-            .turn
-            .replies
-            .refuse(connection, head, Status::Unavailable, leader);
-        context.turn.replies.send(&mut context.io.transport);
+        let replies = &mut context.turn.replies;
+        replies.refuse(connection, head, Status::Unavailable, leader);
+        replies.send(&mut context.io.transport);
     }
 }

@@ -11,14 +11,14 @@ use raft::caller::{Caller, NAMED};
 use raft::state_machine::StateMachine;
 
 use crate::limits::PAYLOAD_BYTES_MAX;
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::shard::sites::residency;
 
 /// Rewrites a request so that it names its caller, if it must. Only a group with rules asks for that,
 /// so this is also where a node at a forbidden place turns the request away.
 #[inline]
 pub(crate) fn name_caller(
-    shared: &Shared<impl StateMachine>,
+    shared: &SharedState<impl StateMachine>,
     transport: &impl Transport,
     connection: ConnectionId,
     head: &mut RequestHead,

@@ -30,7 +30,7 @@ use crate::peers::clock_exchange::APART_NS;
 use crate::sessions::{Outcome, Verdict, origins};
 use crate::shard::access::Access;
 use crate::shard::access::allowances::Rate;
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::turn::receive;
 use crate::turn::reply::Position;
 
@@ -78,7 +78,7 @@ impl Access {
     #[inline]
     pub(crate) fn confine(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         transport: &impl Transport,
         mut event: Event,
         now: Time,
@@ -114,7 +114,7 @@ impl Access {
     /// Rewrites a request's frame as far as necessary. Returns a reply if it goes no further.
     fn confine_request(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         request: Incoming,
         frame: &mut Frame,
         now: Time,

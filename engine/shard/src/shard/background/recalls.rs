@@ -11,7 +11,7 @@ use crate::context::{Context, Interfaces, Wants};
 use crate::io::Io;
 use crate::shard::background::Background;
 use crate::shard::reads::queues::Reads;
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::turn::recall;
 
 impl Background {
@@ -19,7 +19,7 @@ impl Background {
     #[inline]
     pub(crate) fn recall(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         io: &Io<impl Device, impl Transport>,
         has_room: bool,
         clock: &impl Clock,
@@ -30,7 +30,7 @@ impl Background {
             return wants;
         }
         for slot in std::mem::take(&mut turn.recalling) {
-            let replica = &mut shared.groups.replicas[slot as usize];
+            let replica = &mut shared.groups[slot];
             if !replica.waiting.is_empty() {
                 turn.recalling.insert(slot);
                 continue;

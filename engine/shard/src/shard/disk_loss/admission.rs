@@ -24,7 +24,7 @@ use crate::mutants::{Mutant, is_planted};
 use crate::peers::cluster::Cluster;
 use crate::setup::Setup;
 use crate::shard::disk_loss::peer_positions::PeerPositions;
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 
 /// The time for which a refused connection is reported as a trouble, in nanoseconds. A refused
 /// process retries about once a second.
@@ -75,7 +75,7 @@ impl Admission {
     /// Implements [`crate::Shard::listens_apart_from`].
     pub(crate) fn check_own_address(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         positions: &PeerPositions,
         transport: &mut dyn Transport,
         address: SocketAddr,
@@ -100,7 +100,7 @@ impl Admission {
     /// a copy.
     pub(super) fn begin(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         positions: &PeerPositions,
         transport: &mut dyn Transport,
     ) {
@@ -113,7 +113,7 @@ impl Admission {
     /// once it knows a leader.
     pub(crate) fn check(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         transport: &mut dyn Transport,
         now: Time,
     ) {
@@ -132,7 +132,7 @@ impl Admission {
         }
     }
 
-    fn withhold(&mut self, shared: &mut Shared<impl StateMachine>, is_withheld: bool) {
+    fn withhold(&mut self, shared: &mut SharedState<impl StateMachine>, is_withheld: bool) {
         // A core without groups never sees a leader, so it leaves the decision to the other cores.
         if is_withheld != self.is_withheld && !shared.groups.replicas.is_empty() {
             self.is_withheld = is_withheld;

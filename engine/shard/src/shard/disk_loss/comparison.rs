@@ -35,7 +35,7 @@ use crate::peers::question::STANDINGS;
 use crate::peers::standing::{self, Standing};
 use crate::peers::{Peer, inquiry};
 use crate::shard::background::Background;
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::turn::decide;
 
 /// The maximum number of comparisons that one heartbeat advances.
@@ -116,7 +116,7 @@ impl Comparisons {
     /// Continues the open comparisons. Call it with every heartbeat.
     pub(crate) fn advance(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         background: &mut Background,
         io: &mut DynIo<'_>,
         now: Time,
@@ -142,7 +142,7 @@ impl Comparisons {
             }
             continue_confirmation(&mut shared.groups, &shared.cluster, slot, &mut one, now);
             self.continue_with_new_leader(shared, io.wal, slot, &mut one, now);
-            let replica = &mut shared.groups.replicas[slot as usize];
+            let replica = &mut shared.groups[slot];
             decide::carry(replica, slot, &mut shared.turn, now);
             if one.acceptance.is_some() || one.is_copy || one.new_leader.is_some() {
                 standing(&shared.groups, slot, Some(&one)).encode(&mut standings);
@@ -179,7 +179,7 @@ impl Comparisons {
     /// false if the request is malformed.
     pub(crate) fn tell_standings(
         &mut self,
-        shared: &Shared<impl StateMachine>,
+        shared: &SharedState<impl StateMachine>,
         transport: &mut dyn Transport,
         node: NodeId,
         head: &FetchHead,
@@ -201,7 +201,7 @@ impl Comparisons {
                 Acceptance::join(&mut comparison.acceptance, process, theirs.best, now);
             }
             let mut own = standing(&shared.groups, slot, self.open.get(&slot));
-            let log = shared.groups.replicas[slot as usize].raft.term_log();
+            let log = shared.groups[slot].raft.term_log();
             let has = |id: EntryId| log.term_at(id.index) == Some(id.term);
             let is_compacted = theirs.commit.index < log.snapshot().index;
             own.flags |= u64::from(has(theirs.last)) * standing::HAS_LAST;
@@ -245,13 +245,13 @@ impl Comparisons {
     #[cold]
     pub(crate) fn may_follow(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         wal: &dyn DynWal,
         from: NodeId,
         slot: u32,
         message: &Message,
     ) -> bool {
-        let replica = &shared.groups.replicas[slot as usize];
+        let replica = &shared.groups[slot];
         let overwrites = matches!(message.body, Body::Append(_) | Body::Snapshot { .. });
         if !overwrites
             || message.term == replica.compared_term
@@ -268,7 +268,7 @@ impl Comparisons {
                 .get(from)
                 .is_some_and(|peer| !can_compare(peer))
         {
-            shared.groups.replicas[slot as usize].compared_term = message.term;
+            shared.groups[slot].compared_term = message.term;
             return true;
         }
         self.open.entry(slot).or_default().new_leader = Some((from, message.term));
@@ -279,7 +279,7 @@ impl Comparisons {
     /// all of the replica's committed entries.
     fn continue_with_new_leader(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         wal: &dyn DynWal,
         slot: u32,
         comparison: &mut Comparison,
@@ -288,7 +288,7 @@ impl Comparisons {
         let Some((leader, term)) = comparison.new_leader else {
             return;
         };
-        let replica = &shared.groups.replicas[slot as usize];
+        let replica = &shared.groups[slot];
         let (group, commit) = (replica.group, replica.raft.commit());
         if replica.raft.last_id().term >= term {
             (comparison.new_leader, comparison.diverged_at) = (None, None);
@@ -308,7 +308,7 @@ impl Comparisons {
         let discards = !theirs.has(standing::HAS_LAST) || stores_more_than_log(shared, wal, slot);
         if !discards || self.set_aside(&shared.groups, slot, now) {
             (comparison.new_leader, comparison.diverged_at) = (None, None);
-            shared.groups.replicas[slot as usize].compared_term = term;
+            shared.groups[slot].compared_term = term;
         }
     }
 
@@ -335,7 +335,7 @@ impl Comparisons {
 }
 
 fn standing<M>(groups: &Groups<M>, slot: u32, comparison: Option<&Comparison>) -> Standing {
-    let replica = &groups.replicas[slot as usize];
+    let replica = &groups[slot];
     let raft = &replica.raft;
     let acceptance = comparison.and_then(|one| one.acceptance.as_ref());
     let answers = comparison.into_iter().flat_map(|one| one.answers.values());
@@ -384,7 +384,7 @@ fn continue_confirmation(
     comparison: &mut Comparison,
     now: Time,
 ) {
-    let raft = &mut groups.replicas[slot as usize].raft;
+    let raft = &mut groups[slot].raft;
     comparison.is_copy &= raft.is_unconfirmed();
     if !comparison.is_copy {
         return;
@@ -407,8 +407,12 @@ fn continue_confirmation(
 
 /// Returns whether the disk holds entries or files of a group that its replica cannot use,
 /// because something that they depend on is lost.
-fn stores_more_than_log(shared: &Shared<impl StateMachine>, wal: &dyn DynWal, slot: u32) -> bool {
-    let replica = &shared.groups.replicas[slot as usize];
+fn stores_more_than_log(
+    shared: &SharedState<impl StateMachine>,
+    wal: &dyn DynWal,
+    slot: u32,
+) -> bool {
+    let replica = &shared.groups[slot];
     let (group, last) = (replica.group.0, replica.raft.last_index());
     let entries = wal.entries(group);
     entries.is_some_and(|(first, count)| first + count > last.next().0)

@@ -44,7 +44,7 @@ use crate::mutants::{Mutant, is_planted};
 use crate::peers::question::POSITION;
 use crate::setup::Setup;
 use crate::shard::disk_loss::comparison::{Comparisons, can_compare};
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::snapshot::old_history::{self, OldHistories};
 use crate::turn::{Turn, decide};
 
@@ -219,7 +219,7 @@ impl PeerPositions {
     /// this node remembered for that peer before.
     pub(crate) fn record_report(
         &mut self,
-        shared: &Shared<impl StateMachine>,
+        shared: &SharedState<impl StateMachine>,
         wal: &mut dyn DynWal,
         node: NodeId,
         head: &FetchHead,
@@ -257,7 +257,7 @@ impl PeerPositions {
     /// That is the case if the node lost its votes before its log was ever known to be complete.
     pub(crate) fn note_youth(
         &mut self,
-        shared: &Shared<impl StateMachine>,
+        shared: &SharedState<impl StateMachine>,
         wal: &mut dyn DynWal,
     ) -> bool {
         let (node, found) = (shared.setup.node, self.found);
@@ -290,7 +290,7 @@ impl PeerPositions {
     /// if the frame is the reply to another request.
     pub(crate) fn record_reply(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         comparisons: &mut Comparisons,
         wal: &mut dyn DynWal,
         head: &PartHead,
@@ -325,13 +325,13 @@ impl PeerPositions {
     /// once enough members have replied.
     pub(super) fn confirm_replicas(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         comparisons: &mut Comparisons,
         now: Time,
     ) {
         let is_copy = self.trust == Trust::Copied;
         for slot in 0..shared.groups.replicas.len() as u32 {
-            let replica = &mut shared.groups.replicas[slot as usize];
+            let replica = &mut shared.groups[slot];
             if !replica.raft.is_unconfirmed() {
                 continue;
             }
@@ -358,7 +358,7 @@ impl PeerPositions {
     /// that the peer remembers.
     pub(crate) fn exchange<M: StateMachine>(
         &mut self,
-        shared: &mut Shared<M>,
+        shared: &mut SharedState<M>,
         io: &mut DynIo<'_>,
         old: &mut OldHistories,
         levels: u64,
@@ -394,7 +394,7 @@ impl PeerPositions {
     /// must learn that before the node's snapshot is acknowledged.
     pub(crate) fn tell_lacking(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         io: &mut DynIo<'_>,
         old: &OldHistories,
         levels: u64,
@@ -411,7 +411,7 @@ impl PeerPositions {
     /// levels.
     pub(crate) fn tell(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         io: &mut DynIo<'_>,
         old: &OldHistories,
         levels: u64,
@@ -460,7 +460,7 @@ impl PeerPositions {
 /// rolled back.
 fn lose_votes_everywhere(groups: &mut Groups<impl StateMachine>, turn: &mut Turn, now: Time) {
     for slot in 0..groups.replicas.len() as u32 {
-        let replica = &mut groups.replicas[slot as usize];
+        let replica = &mut groups[slot];
         if replica.raft.is_unconfirmed() {
             replica.raft.lose_votes(now);
             decide::carry(replica, slot, turn, now);

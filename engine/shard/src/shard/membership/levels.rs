@@ -27,7 +27,7 @@ use crate::mutants::{Mutant, is_planted};
 use crate::peers::Peer;
 use crate::shard::disk_loss::peer_positions::PeerPositions;
 use crate::shard::membership::Members;
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::turn::{Turn, decide};
 
 /// The flag in a position report that says that the sender reads packed entries. It is the only
@@ -45,7 +45,7 @@ impl Members {
 
     pub(crate) fn peer_told_levels(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         positions: &mut PeerPositions,
         io: &mut DynIo<'_>,
         node: NodeId,
@@ -67,7 +67,7 @@ impl Members {
     /// not support it.
     pub(crate) fn look_at_levels(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         positions: &mut PeerPositions,
         io: &mut DynIo<'_>,
     ) {

@@ -32,7 +32,7 @@ pub use crate::operations::{NODES, ORDER};
 use crate::peers::placement::Placement;
 use crate::shard::disk_loss::peer_positions::PeerPositions;
 use crate::shard::membership::{Members, newest_target};
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::shard::sites::residency;
 
 /// The nodes of a cluster, as one core knows them.
@@ -140,7 +140,7 @@ impl Members {
     /// Implements [`crate::Shard::order`].
     pub(crate) fn propose_target(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         group: GroupId,
         target: &Target,
         now: Time,
@@ -170,7 +170,7 @@ impl Members {
     /// Carries out an [`ORDER`] request, and returns its reply, or `None` if its body is malformed.
     pub(crate) fn ordered(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         positions: &PeerPositions,
         history: &Histories,
         wal: &dyn DynWal,
@@ -216,7 +216,7 @@ impl Members {
 
     fn count<M: StateMachine>(
         &self,
-        shared: &Shared<M>,
+        shared: &SharedState<M>,
         positions: &PeerPositions,
         replica: &Replica<M>,
         progress: &mut Progress,
@@ -252,7 +252,7 @@ impl Members {
 }
 
 /// Returns the reply to a [`NODES`] request.
-pub(crate) fn nodes(shared: &Shared<impl StateMachine>) -> Nodes {
+pub(crate) fn nodes(shared: &SharedState<impl StateMachine>) -> Nodes {
     let target = newest_target(&shared.groups.replicas);
     let wanted = target.map_or(&shared.setup.nodes[..shared.setup.founders], |target| {
         &target.voters
@@ -278,7 +278,7 @@ pub(crate) fn nodes(shared: &Shared<impl StateMachine>) -> Nodes {
 
 /// Checks a target's voters against the residency, as far as their sites are known.
 fn check_residency<M: StateMachine>(
-    shared: &Shared<M>,
+    shared: &SharedState<M>,
     replica: &Replica<M>,
     target: &Target,
 ) -> Result<(), OrderError> {

@@ -14,7 +14,7 @@ use crate::mutants::{Mutant, is_planted};
 use crate::peers::Peer;
 use crate::shard::disk_loss::peer_positions::PeerPositions;
 use crate::shard::membership::{Members, quorum_sizes};
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::turn::decide;
 
 /// One in this many of a core's groups may take a step at one heartbeat, but at least `STEPS_MIN`
@@ -34,21 +34,16 @@ impl Members {
     /// has not reached its target configuration.
     pub(super) fn steer(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         positions: &PeerPositions,
         now: Time,
     ) -> bool {
         let mut left = STEPS_MIN.max(shared.groups.replicas.len() / SHARE);
         let mut is_changing = false;
         for slot in 0..shared.groups.replicas.len() as u32 {
-            let step = self.next_step(
-                shared,
-                positions,
-                &shared.groups.replicas[slot as usize],
-                now,
-            );
+            let step = self.next_step(shared, positions, &shared.groups[slot], now);
             is_changing |= step != Step::Nothing;
-            let replica = &mut shared.groups.replicas[slot as usize];
+            let replica = &mut shared.groups[slot];
             let raft = &mut replica.raft;
             // A step that Raft refuses is tried again at the next heartbeat.
             let is_taken = match step {
@@ -86,7 +81,7 @@ impl Members {
 
     pub(super) fn next_step<M: StateMachine>(
         &self,
-        shared: &Shared<M>,
+        shared: &SharedState<M>,
         positions: &PeerPositions,
         replica: &Replica<M>,
         now: Time,

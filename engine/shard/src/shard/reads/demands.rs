@@ -18,7 +18,7 @@ use raft::state_machine::StateMachine;
 use crate::peers::inquiry;
 use crate::peers::question::LOG_END;
 use crate::shard::reads::queues::Reads;
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::turn::receive::{self, Received};
 use crate::turn::{Turn, decide, held_replies};
 
@@ -28,7 +28,7 @@ impl Reads {
     /// the request, if it must be passed on to its next stage.
     pub(crate) fn demanded(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         transport: &impl Transport,
         connection: ConnectionId,
         mut head: RequestHead,
@@ -48,7 +48,7 @@ impl Reads {
                 .redirect(connection, &head, shared.setup.core_of(group));
             return None;
         };
-        let replica = &mut shared.groups.replicas[slot as usize];
+        let replica = &mut shared.groups[slot];
         match demand {
             Demand::Fresh(_) => head.consistency = Consistency::Linearizable,
             Demand::Durable(durability) => {
@@ -84,13 +84,13 @@ impl Reads {
     /// otherwise queues it for a quorum read.
     fn read_fresh(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         transport: &impl Transport,
         slot: u32,
         freshness: Freshness,
         now: Time,
     ) {
-        let replica = &mut shared.groups.replicas[slot as usize];
+        let replica = &mut shared.groups[slot];
         let read = replica.waiting_reads.pop().expect("it was just received");
         let (fresh, replies) = (
             shared.turn.fresh_reads.entry(slot).or_default(),
@@ -111,7 +111,7 @@ impl Reads {
     /// quorum reads that are due. Call it after entries were applied.
     pub(crate) fn meet_demands(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         transport: &mut impl Transport,
         now: Time,
     ) {
@@ -133,17 +133,15 @@ impl Reads {
             if fresh.is_due(now) {
                 let id = shared.cluster.peer_fetch.next_id();
                 fresh.begin(id, 1 + ask_voters(shared, transport, slot, id), now);
-                fresh.answered(id, || {
-                    shared.groups.replicas[slot as usize].raft.read_answer()
-                });
+                fresh.answered(id, || shared.groups[slot].raft.read_answer());
             }
-            let replica = &shared.groups.replicas[slot as usize];
+            let replica = &shared.groups[slot];
             let (ready, mut failed) = fresh.settle(replica, patience / 2, now);
             for read in ready {
                 self.queue(shared, transport, slot, read, now);
             }
             if !failed.is_empty() {
-                let replica = &mut shared.groups.replicas[slot as usize];
+                let replica = &mut shared.groups[slot];
                 replica.waiting_reads.append(&mut failed);
                 decide::confirm_reads(replica, slot, &mut shared.turn, now);
             }
@@ -156,12 +154,12 @@ impl Reads {
 /// Requests the last log index from the other live voters of a group. Returns the number of
 /// requests that were sent.
 fn ask_voters(
-    shared: &Shared<impl StateMachine>,
+    shared: &SharedState<impl StateMachine>,
     transport: &mut dyn Transport,
     slot: u32,
     id: u64,
 ) -> usize {
-    let replica = &shared.groups.replicas[slot as usize];
+    let replica = &shared.groups[slot];
     let peers = shared.cluster.peers.iter();
     let voters = peers.filter(|peer| peer.alive && replica.raft.membership().is_voter(peer.node));
     let mut asked = 0;
@@ -174,7 +172,7 @@ fn ask_voters(
 
 /// Replies to a peer's quorum read with the group's last log index and membership on this node.
 pub(crate) fn tell_log_end(
-    shared: &Shared<impl StateMachine>,
+    shared: &SharedState<impl StateMachine>,
     transport: &mut dyn Transport,
     connection: ConnectionId,
     head: &FetchHead,

@@ -16,13 +16,13 @@ use raft::state_machine::StateMachine;
 
 use crate::peers::Peer;
 use crate::peers::relay::Label;
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::turn::replicate::{pack_message, push_packet};
 
 /// Removes the appends that go through relays from `outbound`, and sends identical ones to
 /// their relay as a single packet.
 pub(crate) fn pack_relayed(
-    shared: &mut Shared<impl StateMachine>,
+    shared: &mut SharedState<impl StateMachine>,
     outbound: &mut Vec<(NodeId, u32, Message)>,
     now: Time,
 ) {
@@ -43,7 +43,7 @@ pub(crate) fn pack_relayed(
             receivers: equal.iter().map(|(.., to)| *to).collect(),
         };
         let peer = (shared.cluster.peers.get_mut(*relay)).expect("it is reachable");
-        let replica = &shared.groups.replicas[*slot as usize];
+        let replica = &shared.groups[*slot];
         shared.metrics.counts.messages_out += 1;
         pack_message(peer, replica, &label.encode(), message, now);
     }
@@ -52,14 +52,14 @@ pub(crate) fn pack_relayed(
 /// Returns the relay for a message and the index of the message's first entry, or `None` if the
 /// message must be sent directly.
 fn relay_for(
-    shared: &Shared<impl StateMachine>,
+    shared: &SharedState<impl StateMachine>,
     to: NodeId,
     slot: u32,
     message: &Message,
 ) -> Option<(NodeId, Index)> {
     let (setup, cluster) = (&shared.setup, &shared.cluster);
     let relays = &cluster.balance.distances.relays;
-    let (relay, replica) = (relays.get(&to)?, &shared.groups.replicas[slot as usize]);
+    let (relay, replica) = (relays.get(&to)?, &shared.groups[slot]);
     let Body::Append(append) = &message.body else {
         return None;
     };
@@ -79,7 +79,7 @@ fn relay_for(
 /// Forwards a relayed packet, whose entries are in `turn.stash`, to its receivers if it came
 /// directly from the leader.
 pub(crate) fn forward(
-    shared: &mut Shared<impl StateMachine>,
+    shared: &mut SharedState<impl StateMachine>,
     from: NodeId,
     slot: u32,
     received: &GroupMessage,
@@ -88,7 +88,7 @@ pub(crate) fn forward(
 ) {
     let (entries, machine) = (
         shared.turn.stash.make_contiguous(),
-        &shared.groups.replicas[slot as usize].machine,
+        &shared.groups[slot].machine,
     );
     let mut receivers = label.receivers.clone();
     receivers.retain(|node| shared.cluster.permits_peer(machine, *node));

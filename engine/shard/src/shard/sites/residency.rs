@@ -23,7 +23,7 @@ use crate::peers::inquiry;
 use crate::peers::placement::{Placement, SITE_BYTES_MAX};
 use crate::peers::question::SITE;
 use crate::setup::Setup;
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::shard::sites::Sites;
 use crate::turn::decide;
 
@@ -59,7 +59,7 @@ impl Sites {
     /// Records the site that a peer has told. Returns false if the frame is malformed.
     pub(crate) fn heard_site(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         node: NodeId,
         site: &[u8],
         now: Time,
@@ -84,7 +84,7 @@ impl Sites {
     #[inline]
     pub(crate) fn withholds(
         &mut self,
-        shared: &Shared<impl StateMachine>,
+        shared: &SharedState<impl StateMachine>,
         to: NodeId,
         slot: u32,
         message: &Message,
@@ -93,7 +93,7 @@ impl Sites {
         let is_withheld = matches!(message.body, Body::Append(_) | Body::Snapshot { .. })
             && !shared
                 .cluster
-                .permits_peer(&shared.groups.replicas[slot as usize].machine, to);
+                .permits_peer(&shared.groups[slot].machine, to);
         if is_withheld {
             self.withheld.entry((to, slot)).or_insert(now);
         }
@@ -102,9 +102,9 @@ impl Sites {
 
     /// Restarts the replication to the peers that have become permitted, and forgets those that no
     /// longer need any from this node.
-    fn resume_permitted(&mut self, shared: &mut Shared<impl StateMachine>, now: Time) {
+    fn resume_permitted(&mut self, shared: &mut SharedState<impl StateMachine>, now: Time) {
         for (node, slot) in Vec::from_iter(self.withheld.keys().copied()) {
-            let replica = &mut shared.groups.replicas[slot as usize];
+            let replica = &mut shared.groups[slot];
             let is_follower = replica.raft.role() == Role::Leader
                 && replica.raft.peers().any(|one| one.node == node);
             if !is_follower || shared.cluster.permits_peer(&replica.machine, node) {
@@ -120,7 +120,7 @@ impl Sites {
     /// Tells new peers this node's site, and acts on changes of the residency. Call it at every heartbeat.
     pub(crate) fn tend(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         transport: &mut dyn Transport,
         now: Time,
     ) {
@@ -159,7 +159,7 @@ impl Sites {
         }
     }
 
-    fn leave_forbidden_groups(&mut self, shared: &mut Shared<impl StateMachine>, now: Time) {
+    fn leave_forbidden_groups(&mut self, shared: &mut SharedState<impl StateMachine>, now: Time) {
         self.outside.clear();
         for slot in 0..shared.groups.replicas.len() {
             if !is_outside(shared, &shared.groups.replicas[slot]) {
@@ -235,11 +235,11 @@ impl Sites {
     }
 }
 
-fn own_address(shared: &Shared<impl StateMachine>) -> Option<IpAddr> {
+fn own_address(shared: &SharedState<impl StateMachine>) -> Option<IpAddr> {
     Some(shared.cluster.directory.address(shared.setup.node, 0)?.ip())
 }
 
-pub(crate) fn placement(shared: &Shared<impl StateMachine>) -> Placement {
+pub(crate) fn placement(shared: &SharedState<impl StateMachine>) -> Placement {
     Placement {
         has_keys: shared.cluster.encryption.own.of_disk,
         address: own_address(shared),
@@ -250,7 +250,7 @@ pub(crate) fn placement(shared: &Shared<impl StateMachine>) -> Placement {
 }
 
 /// Returns whether a group's residency forbids this node itself.
-pub(super) fn is_outside<M: StateMachine>(shared: &Shared<M>, replica: &Replica<M>) -> bool {
+pub(super) fn is_outside<M: StateMachine>(shared: &SharedState<M>, replica: &Replica<M>) -> bool {
     replica.machine.residency().is_some_and(|residency| {
         let (own, encryption) = (
             &shared.cluster.placements.own,
@@ -262,7 +262,7 @@ pub(super) fn is_outside<M: StateMachine>(shared: &Shared<M>, replica: &Replica<
 
 /// Returns a live voter at a permitted place, if this node leads the group and there is one.
 fn permitted_successor<M: StateMachine>(
-    shared: &Shared<M>,
+    shared: &SharedState<M>,
     replica: &Replica<M>,
 ) -> Option<NodeId> {
     let (raft, own) = (&replica.raft, shared.setup.node);
@@ -278,7 +278,7 @@ fn permitted_successor<M: StateMachine>(
 /// Returns whether this node must take no request for a group, because it is about to hand it over.
 /// If all live voters are known to be forbidden it goes on, because it could otherwise never be given
 /// other rules.
-pub(crate) fn is_handing_over(shared: &Shared<impl StateMachine>, slot: usize) -> bool {
+pub(crate) fn is_handing_over(shared: &SharedState<impl StateMachine>, slot: usize) -> bool {
     let (replica, cluster) = (&shared.groups.replicas[slot], &shared.cluster);
     let may_be_permitted = |node| {
         !cluster.placements.sites.contains_key(&node)
@@ -293,7 +293,7 @@ pub(crate) fn is_handing_over(shared: &Shared<impl StateMachine>, slot: usize) -
 
 /// Returns whether this node hears fewer sites than a rule demands copies at. As a leader, it could not
 /// answer the payments that the rule matches.
-pub(crate) fn lacks_sites(shared: &Shared<impl StateMachine>) -> bool {
+pub(crate) fn lacks_sites(shared: &SharedState<impl StateMachine>) -> bool {
     let (own, known) = (shared.setup.node, &shared.cluster.placements);
     if known.own.site.is_empty() {
         return false;

@@ -7,12 +7,12 @@ use raft::ids::{NodeId, Time};
 use raft::state_machine::StateMachine;
 
 use crate::metrics::health::lacks_links;
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::shard::sites::residency;
 use crate::turn::decide;
 
 /// Starts the short election timers of the groups whose leader's connection has closed.
-pub(crate) fn lose_leader(shared: &mut Shared<impl StateMachine>, node: NodeId, now: Time) {
+pub(crate) fn lose_leader(shared: &mut SharedState<impl StateMachine>, node: NodeId, now: Time) {
     for slot in 0..shared.groups.replicas.len() {
         if shared.groups.replicas[slot].raft.leader() == Some(node) {
             rank_as_successor(shared, slot);
@@ -28,7 +28,7 @@ pub(crate) fn lose_leader(shared: &mut Shared<impl StateMachine>, node: NodeId, 
 ///
 /// The followers exchange their places in the order of preference. Those that are fit to lead come first,
 /// and among them those at another site than the leader's, which may be failing as a whole.
-pub(crate) fn rank_as_successor(shared: &mut Shared<impl StateMachine>, slot: usize) {
+pub(crate) fn rank_as_successor(shared: &mut SharedState<impl StateMachine>, slot: usize) {
     let (own, replica) = (shared.setup.node, &shared.groups.replicas[slot]);
     let Some(leader) = replica.raft.leader().filter(|leader| *leader != own) else {
         return;

@@ -14,7 +14,7 @@ use crate::metrics::notice::Notice;
 use crate::mutants::{Mutant, is_planted};
 use crate::setup::Setup;
 use crate::shard::background::Background;
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::snapshot::Snapshots;
 
 /// The number of replicas that one heartbeat checks for stalls.
@@ -26,7 +26,7 @@ const STALL_NS_MIN: u64 = 3_000_000_000;
 /// Checks the log's space, the disk and the object store, and reports the changes since the last
 /// heartbeat as notices.
 pub(crate) fn check_storage(
-    shared: &mut Shared<impl StateMachine>,
+    shared: &mut SharedState<impl StateMachine>,
     io: &Io<impl Device, impl Transport>,
     background: &Background,
     is_full: bool,
@@ -65,7 +65,7 @@ pub(crate) fn check_storage(
 }
 
 /// Checks the next batch of replicas for stalls.
-pub(crate) fn check_stalls(shared: &mut Shared<impl StateMachine>, now: Time) {
+pub(crate) fn check_stalls(shared: &mut SharedState<impl StateMachine>, now: Time) {
     let (replicas, condition) = (&mut shared.groups.replicas, &mut shared.metrics.condition);
     let from = condition.stall_cursor;
     let end = replicas.len().min(from + STALL_CHECKS_MAX);

@@ -33,15 +33,8 @@ impl Snapshots {
         };
         if asked.is_none() {
             let kind = kind_number(FileKind::Manifest);
-            let offset = bytes.len() as u64;
-            *asked = context.ask(
-                fetch.from,
-                fetch.slot,
-                kind,
-                *number,
-                offset,
-                limits::FETCH_PIECE_BYTES,
-            );
+            let (offset, most) = (bytes.len() as u64, limits::FETCH_PIECE_BYTES);
+            *asked = context.ask(fetch.from, fetch.slot, kind, *number, offset, most);
         }
     }
 
@@ -138,7 +131,7 @@ impl Snapshots {
         fetch: &mut Fetch,
         bytes: Vec<u8>,
     ) {
-        let replica = &context.groups.replicas[fetch.slot as usize];
+        let replica = &context.groups[fetch.slot];
         let parsed = Manifest::parse(&bytes).ok();
         let Some((manifest, digest)) = parsed.filter(|(one, _)| one.group == replica.group.0)
         else {
@@ -164,7 +157,7 @@ impl Snapshots {
             return FetchStep::Fails;
         };
         let last = gathering.manifest.last;
-        let replica = &mut context.groups.replicas[slot as usize];
+        let replica = &mut context.groups[slot];
         if fetch.want.index <= replica.applied && !replica.is_void {
             replica.raft.snapshot_installed(fetch.want, now);
             decide::carry(replica, slot, context.turn, now);
@@ -210,7 +203,7 @@ impl Snapshots {
             context.metrics.maintenance.corrupt_files += 1;
             context.io.archive.abandon(now.0, inward.name);
             gathering.inward = None;
-            if self.is_void(context, slot) {
+            if context.groups[slot].is_void {
                 // Pause, because this fetch never gives up and every peer's copy may be damaged.
                 fetch.pause(now);
             }
@@ -244,7 +237,7 @@ impl Snapshots {
                 }
             }
         }
-        let replica = &mut context.groups.replicas[fetch.slot as usize];
+        let replica = &mut context.groups[fetch.slot];
         if gathering.is_own(replica) {
             replica.machine.begin_restore();
             let stage = std::mem::replace(&mut fetch.stage, FetchStage::fresh());
@@ -261,12 +254,8 @@ impl Snapshots {
                 is_first: nth == 0,
                 is_last: nth + 1 == count,
             };
-            if context
-                .io
-                .archive
-                .write(now.0, name, piece.to_vec(), place)
-                .is_err()
-            {
+            let written = context.io.archive.write(now.0, name, piece.to_vec(), place);
+            if written.is_err() {
                 context.io.archive.abandon(now.0, name);
                 return FetchStep::Goes(Wants::Wait(Some(now.plus(limits::MAINTENANCE_RETRY_NS))));
             }
@@ -287,11 +276,7 @@ impl Snapshots {
         contents: Contents,
         now: Time,
     ) {
-        let slot = context
-            .groups
-            .slots
-            .get(&raft::ids::GroupId(name.group))
-            .copied();
+        let slot = context.groups.slot_of(name.group);
         let mut list = std::mem::take(&mut self.fetches.list);
         let found = list.iter_mut().find(|fetch| Some(fetch.slot) == slot);
         if let Some(fetch) = found {
@@ -310,7 +295,7 @@ impl Snapshots {
         contents: Contents,
         now: Time,
     ) {
-        let files = &mut context.groups.replicas[fetch.slot as usize].files;
+        let files = &mut context.groups[fetch.slot].files;
         match &mut fetch.stage {
             FetchStage::Files(gathering) => {
                 let is_it = |inward: &mut Inward| inward.name == name && inward.is_whole;
@@ -346,11 +331,7 @@ impl Snapshots {
         now: Time,
     ) {
         context.metrics.maintenance.archive_failures += 1;
-        let slot = context
-            .groups
-            .slots
-            .get(&raft::ids::GroupId(name.group))
-            .copied();
+        let slot = context.groups.slot_of(name.group);
         let mut list = std::mem::take(&mut self.fetches.list);
         if let Some(fetch) = list.iter_mut().find(|fetch| Some(fetch.slot) == slot) {
             let stage = std::mem::replace(&mut fetch.stage, FetchStage::fresh());

@@ -28,7 +28,7 @@ impl Snapshots {
         now: Time,
     ) {
         let slot = fetch.slot;
-        let replica = &mut context.groups.replicas[slot as usize];
+        let replica = &mut context.groups[slot];
         if gathering.manifest.last.index <= replica.applied && !replica.is_void {
             return;
         }
@@ -52,7 +52,7 @@ impl Snapshots {
         let FetchStage::Restoring(gathering, done) = &mut fetch.stage else {
             return FetchStep::Fails;
         };
-        let replica = &mut context.groups.replicas[fetch.slot as usize];
+        let replica = &mut context.groups[fetch.slot];
         let snapshot = gathering.snapshot.as_ref().expect("fetched or opened");
         let bytes = snapshot.as_ref().as_ref();
         while *done < bytes.len() {
@@ -82,7 +82,7 @@ impl Snapshots {
         if gathering.is_own(replica) {
             self.resume(context, fetch.slot, gathering.manifest, now());
             // The leader may have offered a newer snapshot in the meantime.
-            let applied = context.groups.replicas[fetch.slot as usize].applied;
+            let applied = context.groups[fetch.slot].applied;
             return match fetch.want.index > applied {
                 true => FetchStep::Goes(Wants::Again),
                 false => FetchStep::Ends,
@@ -107,7 +107,7 @@ impl Snapshots {
         Fault { name, why }: Fault,
         now: Time,
     ) -> FetchStep {
-        let replica = &mut context.groups.replicas[fetch.slot as usize];
+        let replica = &mut context.groups[fetch.slot];
         replica.files.detach_chapters(name.group);
         let shortages = &mut self.maintenance.shortages;
         if !matches!(why, FaultKind::Archive(error) if shortages.note(name, error, true, now)) {
@@ -134,14 +134,12 @@ impl Snapshots {
         let stage = std::mem::replace(&mut fetch.stage, FetchStage::fresh());
         context.metrics.maintenance.corrupt_files += 1;
         if let FetchStage::Restoring(gathering, _) = stage {
-            let files = &mut context.groups.replicas[fetch.slot as usize].files;
+            let files = &mut context.groups[fetch.slot].files;
             for (name, _) in gathering.manifest.files() {
                 files.strays.remove(&name);
             }
-            for name in files.leave_out(
-                gathering.manifest.group,
-                gathering.manifest.chapters.listed().0,
-            ) {
+            let first = gathering.manifest.chapters.listed().0;
+            for name in files.leave_out(gathering.manifest.group, first) {
                 context.io.archive.retire(now.0, name);
             }
             files.chapters.clear();
@@ -157,7 +155,7 @@ impl Snapshots {
 
     /// Advances the group's fetch after a hard state with the index `base` as the log's base has
     /// become durable.
-    pub(crate) fn install_recorded(&mut self, slot: u32, base: Index, _now: Time) {
+    pub(crate) fn install_recorded(&mut self, slot: u32, base: Index) {
         for fetch in self.fetches.list.iter_mut().filter(|one| one.slot == slot) {
             let stage = std::mem::replace(&mut fetch.stage, FetchStage::fresh());
             fetch.stage = match stage {
@@ -178,7 +176,7 @@ impl Snapshots {
         now: Time,
     ) -> FetchStep {
         let slot = fetch.slot;
-        let replica = &mut context.groups.replicas[slot as usize];
+        let replica = &mut context.groups[slot];
         let FetchStage::Recorded(gathering) = &fetch.stage else {
             return FetchStep::Fails;
         };
@@ -225,14 +223,12 @@ impl Snapshots {
         manifest: Manifest,
         now: Time,
     ) {
-        let replica = &mut context.groups.replicas[slot as usize];
+        let replica = &mut context.groups[slot];
         replica.is_void = false;
         replica.level = 0;
         replica.reach(replica.machine.level());
-        for name in replica
-            .files
-            .leave_out(manifest.group, manifest.chapters.listed().0)
-        {
+        let first = manifest.chapters.listed().0;
+        for name in replica.files.leave_out(manifest.group, first) {
             context.io.archive.retire(now.0, name);
         }
         replica.files.chapters.clone_from(&manifest.chapters);
@@ -242,7 +238,7 @@ impl Snapshots {
             context.turn.ready.push(slot);
         }
         self.settle(context, slot, manifest, now);
-        let replica = &mut context.groups.replicas[slot as usize];
+        let replica = &mut context.groups[slot];
         decide::carry(replica, slot, context.turn, now);
     }
 }

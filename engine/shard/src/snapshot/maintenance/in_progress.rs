@@ -155,9 +155,6 @@ pub(super) fn begin_snapshot<M: StateMachine>(
         digest: replica.machine.digest(),
         chapters: first_chapter..replica.files.chapters.end(),
     };
-    Some(InProgress::new(
-        slot,
-        snapshot_name(replica.group.0, index),
-        what,
-    ))
+    let name = snapshot_name(replica.group.0, index);
+    Some(InProgress::new(slot, name, what))
 }

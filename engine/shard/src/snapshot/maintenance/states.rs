@@ -23,7 +23,7 @@ impl Snapshots {
         making: InProgress,
         now: Time,
     ) {
-        let replica = &mut context.groups.replicas[making.slot as usize];
+        let replica = &mut context.groups[making.slot];
         let maintenance = &mut self.maintenance;
         if making.made.is_some() {
             maintenance.take_back(making.slot, replica, &mut *context.io.archive, now);
@@ -42,7 +42,7 @@ impl Snapshots {
     ) {
         context.metrics.space.finished(now);
         let (slot, file) = (making.slot, making.file());
-        let replica = &mut context.groups.replicas[slot as usize];
+        let replica = &mut context.groups[slot];
         if !matches!(making.what, Content::Chapter(_)) {
             // The new file has overwritten an unused file of the same name, if there was one.
             replica.files.strays.remove(&making.name);
@@ -101,7 +101,7 @@ impl Snapshots {
         contents: Contents,
         now: Time,
     ) {
-        let replica = &mut context.groups.replicas[slot as usize];
+        let replica = &mut context.groups[slot];
         let lent = Arc::new(Lent(contents));
         if replica.machine.attach_chapter(number, lent).is_err() {
             // The state machine rejected its own chapter, so the disk must have returned different
@@ -147,16 +147,12 @@ impl Snapshots {
         base: Index,
         now: Time,
     ) {
-        while let Some(at) = self
-            .maintenance
-            .recording
-            .iter()
-            .position(|(of, manifest)| *of == slot && manifest.last.index <= base)
-        {
+        let is_recorded = |(of, it): &(u32, Manifest)| *of == slot && it.last.index <= base;
+        while let Some(at) = self.maintenance.recording.iter().position(is_recorded) {
             let (_, manifest) = self.maintenance.recording.remove(at);
             self.settle(context, slot, manifest, now);
         }
-        self.install_recorded(slot, base, now);
+        self.install_recorded(slot, base);
     }
 
     /// Makes this manifest the group's current state. Deletes the older files, unless a peer is
@@ -168,7 +164,7 @@ impl Snapshots {
         manifest: Manifest,
         now: Time,
     ) {
-        let replica = &mut context.groups.replicas[slot as usize];
+        let replica = &mut context.groups[slot];
         let files = &mut replica.files;
         let kept = manifest.last.index;
         files.strays.remove(&manifest.name());
@@ -213,7 +209,7 @@ impl Snapshots {
         }
         self.strays_until = None;
         for slot in 0..context.groups.replicas.len() as u32 {
-            let replica = &context.groups.replicas[slot as usize];
+            let replica = &context.groups[slot];
             if self.fetches.has(slot) || !replica.is_sound() {
                 // The snapshot installation that this replica needs will either reuse or delete the
                 // files.
@@ -229,7 +225,7 @@ impl Snapshots {
     /// applied that far. A file that is being written again is kept too, because the deletion might
     /// hit the new file of the same name.
     fn remove_strays<I: Interfaces>(&self, context: &mut Context<'_, I>, slot: u32, now: Time) {
-        let replica = &mut context.groups.replicas[slot as usize];
+        let replica = &mut context.groups[slot];
         let (applied, strays) = (replica.applied.0, &mut replica.files.strays);
         let is_ahead = |name: &Name| name.kind == FileKind::Manifest && name.number > applied;
         if strays.keys().any(is_ahead) {
@@ -247,7 +243,7 @@ impl Snapshots {
         slot: u32,
         now: Time,
     ) {
-        let replica = &mut context.groups.replicas[slot as usize];
+        let replica = &mut context.groups[slot];
         let group = replica.group.0;
         let (serves, uploads, io) = (&self.serves, &self.state_uploads, &mut *context.io);
         replica.files.retired.retain(|&(index, _)| {

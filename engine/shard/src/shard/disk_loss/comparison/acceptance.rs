@@ -23,7 +23,7 @@ use crate::metrics::incident::Incident;
 use crate::mutants::{Mutant, is_planted};
 use crate::peers::standing::{self, Standing};
 use crate::shard::background::Background;
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 
 /// One replica's progress in accepting a loss of data.
 #[derive(Debug)]
@@ -113,14 +113,14 @@ impl Comparison {
     /// the group works again.
     pub(super) fn continue_acceptance<M>(
         &mut self,
-        shared: &Shared<M>,
+        shared: &SharedState<M>,
         slot: u32,
         now: Time,
     ) -> Option<Decision> {
         // This delay gives peers time to reconnect and gap repairs time to begin.
         let settle_ns = 2 * shared.setup.patience();
         let own = super::standing(&shared.groups, slot, Some(self));
-        let raft = &shared.groups.replicas[slot as usize].raft;
+        let raft = &shared.groups[slot].raft;
         let has_leader = raft.leader().is_some();
         let works = has_leader && own.has(standing::IS_COMPLETE) && own.commit.term == own.term;
         let is_alone = matches!(raft.membership().members(), [only] if only.node == raft.id());
@@ -176,7 +176,7 @@ impl Comparisons {
     /// tried again, as when the data to be discarded could not be copied first.
     pub(super) fn carry_out(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         background: &mut Background,
         wal: &dyn DynWal,
         decision: Decision,
@@ -187,7 +187,7 @@ impl Comparisons {
         // The code below forgets a base snapshot beyond the log's end. A follower that is installing
         // that snapshot would then wait for ever for its record, so it finishes first. A leader need
         // not wait, because its log already reaches the snapshot.
-        let leads = shared.groups.replicas[slot as usize].raft.role() == Role::Leader;
+        let leads = shared.groups[slot].raft.role() == Role::Leader;
         if !leads && background.snapshots.fetches.is_finishing(slot) {
             return None;
         }
@@ -196,7 +196,7 @@ impl Comparisons {
         {
             return None;
         }
-        let replica = &mut shared.groups.replicas[slot as usize];
+        let replica = &mut shared.groups[slot];
         let last = replica.raft.last_id();
         let is_installing = replica.files.is_fetching && replica.raft.leader().is_some();
         // The first replica that accepts the loss begins a new era of terms, and the others join
