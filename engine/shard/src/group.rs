@@ -11,7 +11,7 @@ pub mod hard_state;
 pub(crate) mod lone_entry;
 pub mod manifest;
 pub mod packing;
-pub(crate) mod recalls;
+pub(crate) mod prefetches;
 pub mod receipt;
 pub(crate) mod refetched;
 pub mod replica;
@@ -36,9 +36,7 @@ impl<M> Groups<M> {
     pub(crate) fn replica(&self, group: GroupId) -> Option<&Replica<M>> {
         Some(&self.replicas[*self.slots.get(&group)? as usize])
     }
-}
 
-impl<M> Groups<M> {
     /// Returns the slot of the group with this number, if the core has that group.
     pub(crate) fn slot_of(&self, group: u64) -> Option<u32> {
         self.slots.get(&GroupId(group)).copied()

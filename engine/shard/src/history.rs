@@ -6,7 +6,7 @@
 
 mod answer;
 pub(crate) mod backfill;
-mod marks;
+mod barriers;
 pub mod merge;
 pub mod offload;
 pub mod orders;

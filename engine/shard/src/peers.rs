@@ -16,13 +16,13 @@ pub(crate) mod directory;
 pub(crate) mod distances;
 pub mod encryption;
 mod encryption_exchange;
-pub(crate) mod inquiry;
+pub(crate) mod frames;
 mod long_links;
 pub mod packet;
 pub(crate) mod peer_fetch;
 pub mod placement;
-pub(crate) mod question;
 pub(crate) mod relay;
+pub(crate) mod request_kinds;
 pub(crate) mod round_trip;
 pub(crate) mod stalls;
 pub(crate) mod standing;
@@ -183,6 +183,11 @@ impl Peers {
             peer.is_reachable() && now.since(peer.alive_since) >= steady && !peer.is_unsteady(now)
         };
         self.get(node).is_some_and(steady)
+    }
+
+    /// Returns the peer with this id for modification, if a connection to it is open.
+    pub(crate) fn connected_mut(&mut self, node: NodeId) -> Option<&mut Peer> {
+        self.get_mut(node).filter(|peer| peer.connection.is_some())
     }
 
     /// Iterates over the ids of the peers to which a connection is open.

@@ -33,7 +33,9 @@ pub fn place(labels: &[(Point, Point)], frame: Point) -> Vec<Option<Point>> {
         let centre = candidates.find(|centre| {
             is_inside(centre.0, size.0, frame.0)
                 && is_inside(centre.1, size.1, frame.1)
-                && !taken.iter().any(|other| overlap((*centre, size), *other))
+                && !taken
+                    .iter()
+                    .any(|other| overlap(*centre, size, other.0, other.1))
         })?;
         taken.push((centre, size));
         Some(centre)
@@ -42,7 +44,7 @@ pub fn place(labels: &[(Point, Point)], frame: Point) -> Vec<Option<Point>> {
 }
 
 /// Returns whether two boxes, each given by its centre and its size, are less than a gap apart.
-fn overlap((one, size): (Point, Point), (other, other_size): (Point, Point)) -> bool {
+fn overlap(one: Point, size: Point, other: Point, other_size: Point) -> bool {
     (one.0 - other.0).abs() < size.0.midpoint(other_size.0) + GAP
         && (one.1 - other.1).abs() < size.1.midpoint(other_size.1) + GAP
 }

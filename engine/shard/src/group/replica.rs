@@ -25,7 +25,7 @@ use crate::group::filling::Filling;
 use crate::group::group_files::GroupFiles;
 use crate::group::group_time::GroupTime;
 use crate::group::hard_state::{Base, HardStateRecord};
-use crate::group::recalls::Recalls;
+use crate::group::prefetches::Recalls;
 use crate::group::refetched::Refetched;
 use crate::group::shown_terms::ShownTerms;
 use crate::group::stall::Stall;

@@ -32,7 +32,7 @@ use crate::history::Histories;
 use crate::history::segment_builder::SegmentBuilder;
 use crate::io::DynWal;
 use crate::limits;
-use crate::peers::question::OLD_ENTRY;
+use crate::peers::request_kinds::OLD_ENTRY;
 
 /// A peer's reply to the request for one old entry.
 enum Answer {

@@ -36,7 +36,7 @@ use crate::io::LogRead;
 use crate::limits;
 use crate::log_space::LogSpace;
 use crate::mutants::{Mutant, is_planted};
-use crate::peers::question::LEADING_TO;
+use crate::peers::request_kinds::LEADING_TO;
 use crate::turn::{decide, persist};
 
 /// The bit that marks the token of a log read as belonging to a gap repair. The remaining bits hold

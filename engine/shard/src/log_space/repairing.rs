@@ -22,7 +22,7 @@ use crate::group::lone_entry::{lone_entry, record_of};
 use crate::limits;
 use crate::log_space::LogSpace;
 use crate::metrics::notice::Notice;
-use crate::peers::question::ENTRY;
+use crate::peers::request_kinds::ENTRY;
 
 /// A corrupt log block that is being repaired.
 struct Repair {

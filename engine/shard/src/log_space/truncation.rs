@@ -37,7 +37,7 @@ impl LogSpace {
             }
             let presses = context.io.presses(context.setup);
             holders.clear();
-            let wal = &mut context.io.wal;
+            let wal = &context.io.wal;
             wal.oldest(&mut |group, first, last| holders.push((group, first, last)));
             let mut stay = Vec::new();
             for &(group, first, last) in &holders {

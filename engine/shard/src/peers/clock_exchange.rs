@@ -17,7 +17,7 @@ use crate::group::replica::Replica;
 use crate::metrics::notice::Notice;
 use crate::mutants::{Mutant, is_planted};
 use crate::peers::cluster::Cluster;
-use crate::peers::question::CLOCK;
+use crate::peers::request_kinds::CLOCK;
 use crate::setup::Setup;
 
 /// The nanoseconds by which a group's time may be ahead of the wall clock before the other groups

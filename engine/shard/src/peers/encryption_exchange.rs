@@ -18,8 +18,8 @@ use crate::metrics::Metrics;
 use crate::metrics::incident::Incident;
 use crate::peers::cluster::Cluster;
 use crate::peers::encryption::{Announcement, DISK, OBJECTS, SAMPLE_BYTES_MAX, Samples};
-use crate::peers::inquiry;
-use crate::peers::question::ENCRYPTION;
+use crate::peers::frames;
+use crate::peers::request_kinds::ENCRYPTION;
 use crate::setup::Setup;
 
 /// The interval of the announcements and of the comparisons of keys, in nanoseconds.
@@ -35,7 +35,7 @@ impl Cluster {
         let Some(connection) = peer.connection else {
             return;
         };
-        let mut frame = inquiry::ask(ENCRYPTION, self.peer_fetch.next_id(), flags);
+        let mut frame = frames::ask(ENCRYPTION, self.peer_fetch.next_id(), flags);
         let sample = &self.encryption.sample;
         // Older versions expect no bulk in a request.
         if Features::of(peer.level).log_comparison && !sample.is_empty() {

@@ -8,8 +8,8 @@ use raft::levels::Features;
 
 use crate::peers::cluster::Cluster;
 use crate::peers::distances::{self, Trips};
-use crate::peers::inquiry;
-use crate::peers::question::DISTANCES;
+use crate::peers::frames;
+use crate::peers::request_kinds::DISTANCES;
 use crate::setup::Setup;
 
 impl Cluster {
@@ -42,7 +42,7 @@ impl Cluster {
         distances.trips.insert(setup.node, own);
         distances.question = Some(id);
         for connection in self.peers.iter().filter_map(|peer| peer.connection) {
-            let question = inquiry::ask(DISTANCES, id, distances.has_long_link().into());
+            let question = frames::ask(DISTANCES, id, distances.has_long_link().into());
             // A request that cannot be sent is made up for by the next periodic one.
             let _ = transport.send(connection, question);
         }
@@ -68,7 +68,7 @@ impl Cluster {
         }
         let told = Some((0, distances::encode(&self.trips())));
         // If the reply cannot be sent, the peer repeats its request.
-        let _ = transport.send(connection, inquiry::answer(head, setup.node, told));
+        let _ = transport.send(connection, frames::answer(head, setup.node, told));
     }
 
     /// Records a peer's reply with its round-trip times. Returns false if the frame is the reply to

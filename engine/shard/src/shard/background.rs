@@ -1,7 +1,7 @@
 //! Schedules the background work of a turn, such as truncation, serving and fetching files,
 //! snapshots, chapters and sealing.
 
-mod recalls;
+mod prefetches;
 
 use net::transport::Transport;
 use raft::ids::Time;

@@ -73,11 +73,9 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
     /// Plants a deliberate bug in the Raft instance of every group of the core.
     #[cfg(feature = "mutants")]
     pub fn plant(&mut self, mutant: raft::mutants::Mutant) {
-        self.shared
-            .groups
-            .replicas
-            .iter_mut()
-            .for_each(|replica| replica.raft.plant(mutant));
+        for replica in &mut self.shared.groups.replicas {
+            replica.raft.plant(mutant);
+        }
     }
 
     /// Returns the counters of turns, requests and messages since the start.
@@ -143,10 +141,8 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
     /// are kept for fetching peers.
     #[must_use]
     pub fn transfers_open(&self) -> (usize, usize) {
-        (
-            self.background.snapshots.fetches.len(),
-            self.background.snapshots.serves.pins(),
-        )
+        let snapshots = &self.background.snapshots;
+        (snapshots.fetches.len(), snapshots.serves.pins())
     }
 
     /// Returns the number of findings of damage in the log, at startup and since.

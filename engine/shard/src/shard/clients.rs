@@ -79,14 +79,8 @@ impl Clients {
         };
         if head.operation == history::ENTRIES {
             self.limit_unsent(&mut shared.turn, &mut io.transport, history);
-            history.asked_for_entries(
-                &mut shared.context(io),
-                connection,
-                &head,
-                &frame,
-                slot,
-                now,
-            );
+            let context = &mut shared.context(io);
+            history.asked_for_entries(context, connection, &head, &frame, slot, now);
         } else if head.operation == UNFINISHED {
             (self.reports).asked_for_report(&mut shared.turn, connection, &head, &frame.bulk);
         } else {

@@ -12,7 +12,9 @@ use crate::clock::Clock;
 use crate::metrics::notice::Notice;
 use crate::operations::{NODES, ORDER, UNFINISHED};
 use crate::peers::cluster_time::AgreedClock;
-use crate::peers::question::{CLOCK, DISTANCES, ENCRYPTION, LOG_END, POSITION, SITE, STANDINGS};
+use crate::peers::request_kinds::{
+    CLOCK, DISTANCES, ENCRYPTION, LOG_END, POSITION, SITE, STANDINGS,
+};
 use crate::shard::membership::orders::{self, CORE};
 use crate::shard::reads::demands;
 use crate::shard::shared::SharedState;

@@ -141,11 +141,8 @@ impl Members {
         transport: &mut dyn Transport,
         now: Time,
     ) {
-        let peers = shared
-            .setup
-            .nodes
-            .iter()
-            .filter_map(|node| shared.cluster.peers.get(*node));
+        let nodes = shared.setup.nodes.iter();
+        let peers = nodes.filter_map(|node| shared.cluster.peers.get(*node));
         let timeout = election_timeout(self.timeout, peers.filter_map(Peer::round_trip));
         if timeout == shared.setup.election_timeout {
             return;
@@ -302,11 +299,8 @@ fn rank_nodes(setup: &mut Setup, groups: &mut Groups<impl StateMachine>) {
         return;
     };
     let rank = |node: &NodeId| {
-        target
-            .voters
-            .iter()
-            .position(|voter| voter == node)
-            .unwrap_or(usize::MAX)
+        let position = target.voters.iter().position(|voter| voter == node);
+        position.unwrap_or(usize::MAX)
     };
     let nodes = &mut setup.nodes;
     nodes.sort_by_key(|node| (!target.lets_lead(*node), rank(node)));

@@ -36,26 +36,15 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// Returns the bytes that this core holds in memory, by purpose.
     #[must_use]
     pub fn memory(&self) -> Memory {
-        let replicas = self.shared.groups.replicas.iter();
-        let requests = replicas.flat_map(|one| one.waiting.iter().chain(&one.waiting_reads));
+        let replicas = || self.shared.groups.replicas.iter();
+        let peers = self.shared.cluster.peers.iter();
+        let requests = replicas().flat_map(|one| one.waiting.iter().chain(&one.waiting_reads));
         Memory {
-            windows: self
-                .shared
-                .groups
-                .replicas
-                .iter()
-                .map(|one| one.window.bytes())
-                .sum(),
+            windows: replicas().map(|one| one.window.bytes()).sum(),
             waiting: requests.map(|request| request.payload.len()).sum::<usize>()
                 + self.clients.reads.bytes().0,
             backfilled: self.background.history.backfill.bytes(),
-            outboxes: self
-                .shared
-                .cluster
-                .peers
-                .iter()
-                .map(|peer| peer.outbox_bytes())
-                .sum(),
+            outboxes: peers.map(|peer| peer.outbox_bytes()).sum(),
         }
     }
 }

@@ -82,12 +82,7 @@ impl Replication {
         relay::pack_relayed(shared, &mut outbound, now);
         for (to, slot, message) in outbound.drain(..) {
             let replica = &shared.groups[slot];
-            let Some(peer) = shared
-                .cluster
-                .peers
-                .get_mut(to)
-                .filter(|peer| peer.connection.is_some())
-            else {
+            let Some(peer) = shared.cluster.peers.connected_mut(to) else {
                 continue;
             };
             if matches!(message.body, Body::AppendReply(_)) && apply::lags(replica) {
@@ -138,13 +133,8 @@ impl Replication {
             return;
         };
         let token = self.catch_up.wait(Waiting { to, slot, message });
-        let read = wal.read(
-            group.0,
-            entries.start().0,
-            entries.end().0,
-            limits::CATCH_UP_BYTES,
-            token,
-        );
+        let (first, last) = (entries.start().0, entries.end().0);
+        let read = wal.read(group.0, first, last, limits::CATCH_UP_BYTES, token);
         if read.is_err()
             && let Some(waiting) = self.catch_up.done(token)
         {
@@ -202,12 +192,7 @@ impl Replication {
             self.give_back(shared, waiting.to, waiting.slot, &waiting.message, now);
             return;
         };
-        let Some(peer) = shared
-            .cluster
-            .peers
-            .get_mut(waiting.to)
-            .filter(|peer| peer.connection.is_some())
-        else {
+        let Some(peer) = shared.cluster.peers.connected_mut(waiting.to) else {
             return;
         };
         let replica = &shared.groups[waiting.slot];
@@ -223,25 +208,14 @@ impl Replication {
         });
         let Some(last) = last else { return };
         let (front, back) = packet::split(append, last);
-        pack_append(
-            peer,
-            group,
-            &[],
-            &Message {
-                term,
-                body: Body::Append(front),
-            },
-            &entries,
-            now,
-        );
+        let body = Body::Append(front);
+        pack_append(peer, group, &[], &Message { term, body }, &entries, now);
         let rest = (back.count() > 0 && !behind.is_anew).then_some(Message {
             term,
             body: Body::Append(back),
         });
         let next = rest.into_iter().chain(behind.messages);
-        shared
-            .turn
-            .outbound
-            .splice(..0, next.map(|message| (waiting.to, waiting.slot, message)));
+        let next = next.map(|message| (waiting.to, waiting.slot, message));
+        shared.turn.outbound.splice(..0, next);
     }
 }

@@ -33,7 +33,7 @@ use crate::group::fault::{Fault, FaultKind};
 use crate::group::group_files::Lent;
 use crate::group::manifest::{FileId, chapter_name};
 use crate::limits;
-use crate::peers::question::kind_number;
+use crate::peers::request_kinds::kind_number;
 use crate::snapshot::Snapshots;
 use crate::snapshot::fetch::inward::{Inward, Piece};
 

@@ -37,7 +37,7 @@ use crate::group::manifest::{FileId, Manifest};
 use crate::group::replica::Replica;
 use crate::history::Histories;
 use crate::limits;
-use crate::peers::question::NEWEST;
+use crate::peers::request_kinds::NEWEST;
 use crate::setup::Setup;
 use crate::snapshot::Snapshots;
 use crate::turn::decide;

@@ -23,8 +23,8 @@ use crate::group::replica::Replica;
 use crate::history::offload::Offloading;
 use crate::history::orders::Order;
 use crate::limits;
-use crate::peers::question::kind_number;
-use crate::turn::recall;
+use crate::peers::request_kinds::kind_number;
+use crate::turn::prefetch;
 
 /// The bit that marks the token of an archive read as belonging to old history.
 pub(crate) const READ_BIT: u64 = 1 << 57;
@@ -151,7 +151,7 @@ impl OldHistories {
                     true => self.late.insert(slot),
                     false => self.late.remove(&slot),
                 };
-                if recall::is_due(replica) {
+                if prefetch::is_due(replica) {
                     context.turn.recalling.insert(slot);
                 }
                 let (restores, group) = (replica.restores, replica.group.0);

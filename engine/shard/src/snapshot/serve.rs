@@ -25,7 +25,7 @@ use crate::group::lone_entry::lone_head;
 use crate::group::manifest::FileId;
 use crate::io::LogRead;
 use crate::limits;
-use crate::peers::question::{ENTRY, LEADING_TO, NEWEST, OLD_ENTRY, kind_of};
+use crate::peers::request_kinds::{ENTRY, LEADING_TO, NEWEST, OLD_ENTRY, kind_of};
 use crate::snapshot::Snapshots;
 
 /// The bit that marks the token of a log read as belonging to a peer's request.

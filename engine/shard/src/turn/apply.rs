@@ -236,11 +236,7 @@ pub fn read<M: StateMachine>(
         applied: now,
         ..request.stamps
     };
-    let position = Position {
-        index: replica.applied,
-        term: replica.raft.term(),
-        leader: replica.raft.leader(),
-    };
+    let position = Position::applied(replica);
     replies.answer(request.connection, &request.head, position, body, stamps);
 }
 

@@ -150,7 +150,7 @@ pub fn propose_due<M: StateMachine>(
     wall: u64,
 ) {
     let body = replica.machine.due_body(operation);
-    crate::turn::recall::propose_own(replica, slot, operation, body, turn, now, wall);
+    crate::turn::prefetch::propose_own(replica, slot, operation, body, turn, now, wall);
 }
 
 /// Requests one read index from Raft for all linearizable reads that wait in the replica.

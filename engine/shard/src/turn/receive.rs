@@ -21,7 +21,7 @@ use crate::group::replica::{Replica, Request, Stamps};
 use crate::limits;
 use crate::mutants::{Mutant, is_planted};
 use crate::turn::apply;
-use crate::turn::recall;
+use crate::turn::prefetch;
 use crate::turn::reply::{Replies, Status};
 
 /// The totals of the write requests that wait to be proposed on this core.
@@ -167,7 +167,7 @@ fn queue<M: StateMachine>(
     {
         return Err(Status::Busy);
     }
-    if let Some(request) = recall::begin(replica, request, is_full)? {
+    if let Some(request) = prefetch::begin(replica, request, is_full)? {
         let request = prepared(replica, request);
         waiting.requests += 1;
         waiting.bytes += request.payload.len();

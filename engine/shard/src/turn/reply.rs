@@ -12,6 +12,7 @@ use net::transport::{ConnectionId, Outgoing, SendError, Transport};
 use raft::ids::{GroupId, Index, NodeId, Term, Time};
 use rustc_hash::FxHashMap;
 
+use crate::group::replica::Replica;
 use crate::group::replica::{Asked, Stamps};
 use crate::metrics::slow::Answered;
 use crate::metrics::stopwatch::{Stage, Stopwatch};
@@ -68,6 +69,17 @@ pub struct Position {
     pub term: Term,
     /// The leader, as far as the replica knows.
     pub leader: Option<NodeId>,
+}
+
+impl Position {
+    /// Returns the position of the replica's last applied entry.
+    pub(crate) fn applied<M>(replica: &Replica<M>) -> Self {
+        Self {
+            index: replica.applied,
+            term: replica.raft.term(),
+            leader: replica.raft.leader(),
+        }
+    }
 }
 
 impl Replies {

@@ -82,7 +82,7 @@ fn map(bank: &Bank, from: &RegionView) -> Markup {
     };
     let points = located
         .iter()
-        .map(|(_, place)| projection.point(*place))
+        .map(|(_, place)| projection.point(place.0, place.1))
         .map(|(x, y)| (x.round(), y.round()));
     let boxes = Vec::from_iter(points.zip(texts.iter().map(size)));
     let centres = labels::place(&boxes, FRAME);
@@ -139,7 +139,8 @@ fn regions(bank: &Bank, from: &RegionView) -> Markup {
                     a href={ "bank?from=" (region.name) } { (region.name) }
                     small { @if region.decides { "decides; " } (of_nodes(region, |node| &node.site)) }
                 }
-                td { (badge(state(region.health))) }
+                @let (tone, word) = state(region.health);
+                td { (badge(tone, word)) }
                 td { (time(bank.round_trip_ns(from, region))) }
                 @for (one, other) in [(from, region), (region, from)] {
                     td { (or_dash(is_linked.then(|| rate(bank.payments_per_second(one, other))))) }

@@ -44,8 +44,8 @@ pub(super) fn lines(lines: &[Line]) -> Markup {
             @for line in lines {
                 li {
                     small { (line.time.get(..19).unwrap_or_default().replace('T', " ")) " UTC · " (line.event) " " }
-                    @if line.level == Level::Error { (badge(("bad", "error"))) }
-                    @if line.level == Level::Warn { (badge(("warn", "warning"))) }
+                    @if line.level == Level::Error { (badge("bad", "error")) }
+                    @if line.level == Level::Warn { (badge("warn", "warning")) }
                     p { (line.message) }
                 }
             }

@@ -97,7 +97,7 @@ pub(super) fn page(view: &View<'_>) -> Markup {
 }
 
 fn row(group: &GroupReport) -> Markup {
-    let state = match group.spare_voters {
+    let (tone, word) = match group.spare_voters {
         _ if group.is_damaged => ("bad", "damaged"),
         _ if group.leader.is_none() => ("bad", "no leader"),
         ..0 => ("bad", "no quorum"),
@@ -108,7 +108,7 @@ fn row(group: &GroupReport) -> Markup {
     html! {
         tr {
             th scope="row" { (group.group) }
-            td { (badge(state)) }
+            td { (badge(tone, word)) }
             td { (or_dash(group.leader.map(|node| format!("node {node}")))) }
             @for number in [group.term, group.commit, group.commit.saturating_sub(group.applied)] { td { (thousands(number)) } }
             td { (display_size(group.log_bytes)) }

@@ -59,7 +59,7 @@ impl Projection {
         }
     }
 
-    pub(super) fn point(&self, (latitude, longitude): (f64, f64)) -> (f64, f64) {
+    pub(super) fn point(&self, latitude: f64, longitude: f64) -> (f64, f64) {
         (
             self.frame.0 / 2.0 + (longitude - self.middle.1) * self.scale.1,
             self.frame.1 / 2.0 - (latitude - self.middle.0) * self.scale.0,
@@ -67,7 +67,7 @@ impl Projection {
     }
 
     pub(super) fn land(&self) -> Markup {
-        let (x, y) = self.point((0.0, 0.0));
+        let (x, y) = self.point(0.0, 0.0);
         let transform = format!(
             "translate({x:.1} {y:.1}) scale({:.4} {:.4})",
             self.scale.1 / 10.0,
@@ -105,7 +105,8 @@ pub(super) fn render(view: &View<'_>) -> Markup {
         &located().map(|(_, place)| place).collect::<Vec<_>>(),
         (WIDTH, HEIGHT),
     );
-    let mut all = markers(located().map(|(node, place)| (node, projection.point(place))));
+    let mut all =
+        markers(located().map(|(node, place)| (node, projection.point(place.0, place.1))));
     let (is_map, missing) = (all.len() > 1, view.nodes.len() - located().count());
     if !is_map {
         let size = if view.nodes.len() == 1 { 0.0 } else { 92.0 };

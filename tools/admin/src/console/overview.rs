@@ -99,7 +99,8 @@ fn nodes(view: &View<'_>) -> Markup {
         @for node in &view.nodes {
             tr {
                 th scope="row" { "Node " (node.id) small { (node.location()) } }
-                td { (badge(node.state())) }
+                @let (tone, word) = node.state();
+                td { (badge(tone, word)) }
                 td { (thousands(reading.led_by(node.id))) }
                 td { @if let Some(peer) = reading.peers.get(&node.id) { (time(peer.round_trip_ns)) } @else { "this node" } }
                 @for share in [node.current.map(|told| told.busy_ratio), node.current.map(|told| told.disk_used_ratio)] {

@@ -126,7 +126,7 @@ fn item(kind: &[Found<'_>], wall: u64) -> Markup {
             div {
                 h2 {
                     (kinds::title(&trouble.what)) " "
-                    (badge(if trouble.is_failure { ("bad", "failure") } else { ("warn", "warning") }))
+                    @if trouble.is_failure { (badge("bad", "failure")) } @else { (badge("warn", "warning")) }
                     @if let Some(since) = trouble.since_ns { " " small { "for " (lasting(wall.saturating_sub(since) / SECOND)) } }
                 }
                 p {

@@ -27,11 +27,7 @@ impl Histories {
         };
         let mut body = std::mem::take(&mut reading.out);
         body[..size_of::<AnswerHead>()].copy_from_slice(answer.as_bytes());
-        let position = Position {
-            index: replica.applied,
-            term: replica.raft.term(),
-            leader: replica.raft.leader(),
-        };
+        let position = Position::applied(replica);
         let stamps = Stamps::without_entry(reading.began, now);
         self.reads.counts.history_reads += 1;
         let replies = &mut context.turn.replies;

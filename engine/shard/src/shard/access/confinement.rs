@@ -94,11 +94,7 @@ impl Access {
             && let Some(reply) = self.confine_request(shared, request, frame, now, clock.wall())
         {
             let (replica, replies) = (&shared.groups.replicas[slot], &mut shared.turn.replies);
-            let position = Position {
-                index: replica.applied,
-                term: replica.raft.term(),
-                leader: replica.raft.leader(),
-            };
+            let position = Position::applied(replica);
             let stamps = Stamps::without_entry(now, now);
             shared.metrics.counts.requests += 1;
             *replies.open.entry(*connection).or_insert(0) += 1;

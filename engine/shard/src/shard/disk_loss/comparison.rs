@@ -31,9 +31,9 @@ use crate::group::Groups;
 use crate::io::{DynIo, DynWal};
 use crate::metrics::incident::Incident;
 use crate::peers::cluster::Cluster;
-use crate::peers::question::STANDINGS;
+use crate::peers::request_kinds::STANDINGS;
 use crate::peers::standing::{self, Standing};
-use crate::peers::{Peer, inquiry};
+use crate::peers::{Peer, frames};
 use crate::shard::background::Background;
 use crate::shard::shared::SharedState;
 use crate::turn::decide;
@@ -166,7 +166,7 @@ impl Comparisons {
         let question = Outgoing {
             bulk_crc: crc32fast::hash(&own),
             bulk: vec![own],
-            ..inquiry::ask(STANDINGS, id, 0)
+            ..frames::ask(STANDINGS, id, 0)
         };
         let peers = cluster.peers.iter().filter(|peer| can_compare(peer));
         for connection in peers.filter_map(|peer| peer.connection) {
@@ -209,7 +209,7 @@ impl Comparisons {
             own.encode(&mut answer);
         }
         if let Some(connection) = connection {
-            let answer = inquiry::answer(head, shared.setup.node, Some((0, answer)));
+            let answer = frames::answer(head, shared.setup.node, Some((0, answer)));
             // If the reply cannot be sent, the peer repeats its request.
             let _ = transport.send(connection, answer);
         }
@@ -261,13 +261,8 @@ impl Comparisons {
         }
         let is_empty =
             replica.raft.last_index() == Index(0) && !stores_more_than_log(shared, wal, slot);
-        if is_empty
-            || shared
-                .cluster
-                .peers
-                .get(from)
-                .is_some_and(|peer| !can_compare(peer))
-        {
+        let peer = shared.cluster.peers.get(from);
+        if is_empty || peer.is_some_and(|peer| !can_compare(peer)) {
             shared.groups[slot].compared_term = message.term;
             return true;
         }
@@ -345,18 +340,14 @@ fn standing<M>(groups: &Groups<M>, slot: u32, comparison: Option<&Comparison>) -
         term,
         index: raft.durable(),
     });
+    let accepts_loss = acceptance.is_some_and(Acceptance::is_ordered);
+    let is_halted = acceptance.is_some_and(|one| one.is_halted);
     let flags = [
-        (
-            standing::ACCEPTS_LOSS,
-            acceptance.is_some_and(Acceptance::is_ordered),
-        ),
+        (standing::ACCEPTS_LOSS, accepts_loss),
         (standing::IS_COMPLETE, is_complete),
         (standing::HAS_VOTES, raft.damage() != Damage::Votes),
         (standing::IS_LEADER, raft.role() == Role::Leader),
-        (
-            standing::IS_HALTED,
-            acceptance.is_some_and(|one| one.is_halted),
-        ),
+        (standing::IS_HALTED, is_halted),
     ];
     Standing {
         group: replica.group,

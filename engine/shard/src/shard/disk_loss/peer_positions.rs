@@ -41,7 +41,7 @@ use crate::group::Groups;
 use crate::group::replica::Replica;
 use crate::io::{DynIo, DynWal};
 use crate::mutants::{Mutant, is_planted};
-use crate::peers::question::POSITION;
+use crate::peers::request_kinds::POSITION;
 use crate::setup::Setup;
 use crate::shard::disk_loss::comparison::{Comparisons, can_compare};
 use crate::shard::shared::SharedState;

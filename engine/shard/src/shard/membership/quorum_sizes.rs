@@ -70,17 +70,11 @@ fn largest_site<M: StateMachine>(
     replica: &Replica<M>,
     voters: &[NodeId],
 ) -> usize {
-    let own = setup.node;
+    let (own, trips) = (setup.node, &cluster.balance.distances.trips);
     let site = |node| cluster.placements.named_site_of(own, node);
     let trip = |one: NodeId, other: NodeId| match one == own {
         true => cluster.peers.get(other)?.round_trip(),
-        false => cluster
-            .balance
-            .distances
-            .trips
-            .get(&one)?
-            .get(&other)
-            .copied(),
+        false => trips.get(&one)?.get(&other).copied(),
     };
     let share = |one: NodeId, other: NodeId| match site(one).zip(site(other)) {
         Some((one, other)) => one == other,

@@ -15,8 +15,8 @@ use raft::membership::Membership;
 use raft::quorum_read::ReadAnswer;
 use raft::state_machine::StateMachine;
 
-use crate::peers::inquiry;
-use crate::peers::question::LOG_END;
+use crate::peers::frames;
+use crate::peers::request_kinds::LOG_END;
 use crate::shard::reads::queues::Reads;
 use crate::shard::shared::SharedState;
 use crate::turn::receive::{self, Received};
@@ -67,10 +67,8 @@ impl Reads {
             }
         }
         let (replies, waiting) = (&mut turn.replies, &mut turn.waiting);
-        match (
-            receive::accept(replica, replies, waiting, connection, head, frame, now),
-            demand,
-        ) {
+        let received = receive::accept(replica, replies, waiting, connection, head, frame, now);
+        match (received, demand) {
             (Received::Confirm, Demand::Fresh(freshness)) => {
                 self.read_fresh(shared, transport, slot, freshness, now)
             }
@@ -92,10 +90,8 @@ impl Reads {
     ) {
         let replica = &mut shared.groups[slot];
         let read = replica.waiting_reads.pop().expect("it was just received");
-        let (fresh, replies) = (
-            shared.turn.fresh_reads.entry(slot).or_default(),
-            &mut shared.turn.replies,
-        );
+        let fresh = shared.turn.fresh_reads.entry(slot).or_default();
+        let replies = &mut shared.turn.replies;
         if let Freshness::WithinMs(age) = freshness
             && fresh.is_within(replica, u64::from(age) * 1_000_000, now)
         {
@@ -117,13 +113,8 @@ impl Reads {
     ) {
         let patience = shared.setup.patience();
         if !shared.turn.replies.held.is_empty() {
-            held_replies::release(
-                &mut shared.turn.replies,
-                &shared.groups,
-                &shared.cluster.placements,
-                patience,
-                now,
-            );
+            let (replies, placements) = (&mut shared.turn.replies, &shared.cluster.placements);
+            held_replies::release(replies, &shared.groups, placements, patience, now);
         }
         if shared.turn.fresh_reads.is_empty() {
             return;
@@ -164,7 +155,7 @@ fn ask_voters(
     let voters = peers.filter(|peer| peer.alive && replica.raft.membership().is_voter(peer.node));
     let mut asked = 0;
     for connection in voters.filter_map(|peer| peer.connection) {
-        let question = inquiry::ask(LOG_END, id, replica.group.0);
+        let question = frames::ask(LOG_END, id, replica.group.0);
         asked += usize::from(transport.send(connection, question).is_ok());
     }
     asked
@@ -177,17 +168,15 @@ pub(crate) fn tell_log_end(
     connection: ConnectionId,
     head: &FetchHead,
 ) {
-    let answer = shared
-        .groups
-        .replica(GroupId(head.number))
-        .and_then(|replica| replica.raft.read_answer());
+    let replica = shared.groups.replica(GroupId(head.number));
+    let answer = replica.and_then(|replica| replica.raft.read_answer());
     let told = answer.map(|answer| {
         let mut members = Vec::new();
         answer.membership.encode(&mut members);
         (answer.last.0, members)
     });
     // If the reply cannot be sent, the peer's quorum read continues without it.
-    let _ = transport.send(connection, inquiry::answer(head, shared.setup.node, told));
+    let _ = transport.send(connection, frames::answer(head, shared.setup.node, told));
 }
 
 /// Records a voter's reply to a quorum read. Returns false if no quorum read has the reply's

@@ -32,7 +32,7 @@ use crate::operations::SESSION_OF;
 use crate::shard::reads::claims::Claims;
 use crate::shard::reads::meter::{Meter, Share};
 use crate::shard::reads::senders::Senders;
-use crate::turn::recall;
+use crate::turn::prefetch;
 use crate::turn::reply::{Position, Replies};
 
 /// The number of kinds of queues.
@@ -95,7 +95,7 @@ impl Read {
     fn wait<M: StateMachine>(&self, replica: &Replica<M>) -> Wait {
         let work = self.work.as_ref();
         work.map_or(Wait::None, |work| {
-            recall::wait_of(&replica.machine, &work.progress)
+            prefetch::wait_of(&replica.machine, &work.progress)
         })
     }
 
@@ -533,11 +533,7 @@ fn answer_at_once<M: StateMachine>(
 ) {
     let mut body = Vec::new();
     (replica.machine).query(read.head.operation, &read.payload, &mut body);
-    let position = Position {
-        index: replica.applied,
-        term: replica.raft.term(),
-        leader: replica.raft.leader(),
-    };
+    let position = Position::applied(replica);
     let stamps = Stamps {
         applied: now,
         ..read.stamps

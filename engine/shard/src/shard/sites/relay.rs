@@ -86,21 +86,13 @@ pub(crate) fn forward(
     label: &Label,
     now: Time,
 ) {
-    let (entries, machine) = (
-        shared.turn.stash.make_contiguous(),
-        &shared.groups[slot].machine,
-    );
+    let entries = shared.turn.stash.make_contiguous();
+    let (group, machine) = (GroupId(received.group), &shared.groups[slot].machine);
     let mut receivers = label.receivers.clone();
     receivers.retain(|node| shared.cluster.permits_peer(machine, *node));
     for peer in shared.cluster.peers.iter_mut() {
         if from == label.leader && receivers.contains(&peer.node) && peer.connection.is_some() {
-            push_packet(
-                peer,
-                GroupId(received.group),
-                &received.message,
-                entries,
-                now,
-            );
+            push_packet(peer, group, &received.message, entries, now);
         }
     }
 }

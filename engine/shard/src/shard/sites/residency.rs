@@ -19,9 +19,9 @@ use crate::group::replica::Replica;
 use crate::metrics::kinds;
 use crate::metrics::report::Trouble;
 use crate::peers::cluster::Cluster;
-use crate::peers::inquiry;
+use crate::peers::frames;
 use crate::peers::placement::{Placement, SITE_BYTES_MAX};
-use crate::peers::question::SITE;
+use crate::peers::request_kinds::SITE;
 use crate::setup::Setup;
 use crate::shard::shared::SharedState;
 use crate::shard::sites::Sites;
@@ -70,11 +70,8 @@ impl Sites {
         else {
             return false;
         };
-        shared
-            .cluster
-            .placements
-            .sites
-            .insert(node, site.to_owned());
+        let known = &mut shared.cluster.placements;
+        known.sites.insert(node, site.to_owned());
         self.resume_permitted(shared, now);
         true
     }
@@ -124,14 +121,10 @@ impl Sites {
         transport: &mut dyn Transport,
         now: Time,
     ) {
-        let mut machines = shared
-            .groups
-            .replicas
-            .iter()
-            .map(|replica| &replica.machine);
+        let mut replicas = shared.groups.replicas.iter();
         // Only rules ask where a node is, but a node with a new disk does not know whether there are any.
         if !shared.cluster.placements.own.site.is_empty()
-            || machines.any(|one| one.residency().is_some())
+            || replicas.any(|one| one.machine.residency().is_some())
         {
             self.tell_site(&shared.cluster, transport);
         }
@@ -150,7 +143,7 @@ impl Sites {
                 let frame = Outgoing {
                     bulk_crc: crc32fast::hash(&site),
                     bulk: Vec::from_iter((!site.is_empty()).then_some(site)),
-                    ..inquiry::ask(SITE, 0, 0)
+                    ..frames::ask(SITE, 0, 0)
                 };
                 if transport.send(connection, frame).is_ok() {
                     self.informed.insert(peer.node);
@@ -252,10 +245,8 @@ pub(crate) fn placement(shared: &SharedState<impl StateMachine>) -> Placement {
 /// Returns whether a group's residency forbids this node itself.
 pub(super) fn is_outside<M: StateMachine>(shared: &SharedState<M>, replica: &Replica<M>) -> bool {
     replica.machine.residency().is_some_and(|residency| {
-        let (own, encryption) = (
-            &shared.cluster.placements.own,
-            &shared.cluster.encryption.own,
-        );
+        let own = &shared.cluster.placements.own;
+        let encryption = &shared.cluster.encryption.own;
         !residency.permits_node(&own.site, own_address(shared), encryption.of_disk)
     })
 }
@@ -298,11 +289,8 @@ pub(crate) fn lacks_sites(shared: &SharedState<impl StateMachine>) -> bool {
     if known.own.site.is_empty() {
         return false;
     }
-    let rules = shared
-        .groups
-        .replicas
-        .iter()
-        .filter_map(|one| one.machine.residency());
+    let replicas = shared.groups.replicas.iter();
+    let rules = replicas.filter_map(|one| one.machine.residency());
     let heard = shared.cluster.peers.iter().filter(|peer| peer.is_up());
     rules
         .map(|rules| rules.sites_max())

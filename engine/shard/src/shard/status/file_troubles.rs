@@ -99,12 +99,8 @@ impl<M: StateMachine> ShardView<'_, M> {
             let (file, since_ns) = (one.name.to_string(), since(one.since));
             found.push(files_fail(file, one.shortage, one.holds_up, since_ns));
         }
-        found.extend(
-            replicas
-                .iter()
-                .flat_map(history_troubles)
-                .take(limits::TROUBLES_MAX.saturating_sub(found.len())),
-        );
+        let room = limits::TROUBLES_MAX.saturating_sub(found.len());
+        found.extend(replicas.iter().flat_map(history_troubles).take(room));
         let incomplete = replicas.iter().filter(|one| one.files.lacks_chapters());
         let room = limits::TROUBLES_MAX.saturating_sub(found.len());
         found.extend(incomplete.take(room).map(|replica| Trouble {

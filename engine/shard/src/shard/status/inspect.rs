@@ -52,18 +52,10 @@ pub(crate) fn answer<M: StateMachine>(
         id: head.id,
         status: request::Status::Ok,
     };
-    let bulk_crc = crc32fast::hash(&body);
-    let bulk = if body.is_empty() {
-        Vec::new()
-    } else {
-        vec![Bytes::from(body)]
-    };
     Outgoing {
-        kind: Kind::REPORT,
-        head: report.encode().to_vec(),
-        bulk,
-        bulk_crc,
-        token: 0,
+        bulk_crc: crc32fast::hash(&body),
+        bulk: Vec::from_iter((!body.is_empty()).then(|| Bytes::from(body))),
+        ..Outgoing::bare(Kind::REPORT, &report.encode())
     }
 }
 

@@ -34,11 +34,7 @@ pub(crate) fn answer(
         .flat_map(u64::to_le_bytes)
         .collect();
     let asked = &replicas[slot as usize];
-    let position = Position {
-        index: asked.applied,
-        term: asked.raft.term(),
-        leader: asked.raft.leader(),
-    };
+    let position = Position::applied(asked);
     let stamps = Stamps::without_entry(now, now);
     (turn.replies).answer(connection, head, position, body, stamps);
     turn.replies.count_last();

@@ -7,14 +7,14 @@ use crate::context::{Context, Interfaces, Wants};
 use crate::group::manifest::Manifest;
 use crate::history::Histories;
 use crate::limits;
-use crate::peers::question::{NEWEST, kind_number};
+use crate::peers::request_kinds::{NEWEST, kind_number};
 use crate::snapshot::Snapshots;
 use crate::turn::decide;
 use bytes::Bytes;
 use net::fetch::{PartHead, PartStatus};
 use raft::ids::Time;
 use raft::state_machine::StateMachine;
-use wal::archive::{ArchiveError, Contents, FileKind, Name, Place};
+use wal::archive::{Contents, FileKind, Name, Place};
 
 impl Snapshots {
     pub(super) fn ask_manifest<I: Interfaces>(
@@ -327,7 +327,7 @@ impl Snapshots {
         &mut self,
         context: &mut Context<'_, I>,
         name: Name,
-        _error: ArchiveError,
+
         now: Time,
     ) {
         context.metrics.maintenance.archive_failures += 1;

@@ -14,7 +14,7 @@ use raft::old_history::{Recall, Wait};
 use raft::state_machine::{Asker, QueryProgress, Refusal, StateMachine};
 
 use crate::group::entry::{Entry, EntryHead, EntryKind};
-use crate::group::recalls::Parked;
+use crate::group::prefetches::Parked;
 use crate::group::replica::{Replica, Request};
 use crate::limits;
 use crate::turn::reply::Status;

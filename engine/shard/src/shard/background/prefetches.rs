@@ -12,7 +12,7 @@ use crate::io::Io;
 use crate::shard::background::Background;
 use crate::shard::reads::queues::Reads;
 use crate::shard::shared::SharedState;
-use crate::turn::recall;
+use crate::turn::prefetch;
 
 impl Background {
     /// Runs the recall stage of the groups that have proposed all their other writes.
@@ -36,7 +36,7 @@ impl Background {
                 continue;
             }
             let (now, time) = (clock.now(), replica.entry_time(clock.now(), clock.wall()));
-            let needs = recall::advance(replica, slot, turn, now, time);
+            let needs = prefetch::advance(replica, slot, turn, now, time);
             if needs.pages {
                 self.snapshots.old.due.insert(slot);
             }
