@@ -41,7 +41,7 @@ pub fn check_record(bytes: &[u8], bulk: &[u8]) {
 }
 
 /// Parses `bytes` as a packed payload, a receipt, a list of round-trip times, a relay label, a
-/// single entry, and a reply to a history read.
+/// single entry, and a reply to a read of the archived log.
 ///
 /// # Panics
 /// If a relay label is accepted but does not encode back to the same bytes.

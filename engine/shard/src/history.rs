@@ -1,4 +1,4 @@
-//! The history of a group, which consists of the entries that were truncated from its log.
+//! The archived log of a group, which consists of the entries that were truncated from its log.
 //!
 //! Entries are sealed into immutable files before the log drops them. These files are merged,
 //! uploaded to the object store, and read by clients. A node that lacks old entries backfills them
@@ -24,7 +24,7 @@ use crate::history::offload::Offloading;
 use crate::history::reader::Reads;
 use crate::history::sealing::Sealing;
 
-/// The state of one shard's sealing, uploads, backfill and history reads.
+/// The state of one shard's sealing, uploads, backfill and reads of the archived log.
 pub(crate) struct Histories {
     pub(crate) sealing: Sealing,
     pub(crate) offloading: Offloading,
@@ -33,7 +33,7 @@ pub(crate) struct Histories {
 }
 
 impl Histories {
-    /// Returns whether no sealing, upload, backfill or history read is in progress.
+    /// Returns whether no sealing, upload, backfill or read of the archived log is in progress.
     pub(crate) fn is_idle(&self) -> bool {
         self.sealing.is_idle()
             && self.backfill.is_idle()

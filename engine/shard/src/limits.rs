@@ -211,7 +211,8 @@ pub const SEALED_MERGE_MIN: usize = 8;
 /// The number of failed reads after which sealing skips an entry, if the cause is not corruption.
 pub const SEAL_TRIES_MAX: u32 = 3;
 
-/// The interval at which a core checks its groups' histories for gaps to backfill, in nanoseconds.
+/// The interval at which a core checks its groups' archived logs for gaps to backfill, in
+/// nanoseconds.
 pub const BACKFILL_LOOK_NS: u64 = 2_000_000_000;
 
 /// The approximate bytes of old entries that backfill requests from a peer at once. Each entry
@@ -237,14 +238,14 @@ pub const ROOM_PATIENCE_NS: u64 = 5_000_000_000;
 /// The pause before a failed upload to the object store is retried, in nanoseconds.
 pub const STORE_RETRY_NS: u64 = 2_000_000_000;
 
-/// The maximum number of concurrent history reads on one core. Further reads are answered with
-/// "busy".
+/// The maximum number of concurrent reads of the archived log on one core. Further reads are
+/// answered with "busy".
 pub const HISTORY_READS_MAX: usize = 8;
 
-/// The maximum size in bytes of the reply to a history read.
+/// The maximum size in bytes of the reply to a read of the archived log.
 pub const HISTORY_REPLY_BYTES: usize = 768 * 1024;
 
-/// The time after which a history read is answered with "unavailable", in nanoseconds.
+/// The time after which a read of the archived log is answered with "unavailable", in nanoseconds.
 pub const HISTORY_WAIT_NS: u64 = 10_000_000_000;
 
 /// The maximum number of notices that wait for the driver. Further notices are only counted.
@@ -302,8 +303,8 @@ pub const PULSE_AGAIN_NS: u64 = 1_000_000_000;
 /// session evicts an idle one.
 pub const SESSIONS_MAX: usize = 256;
 
-/// The maximum number of origins (client networks) for which a group separately remembers the
-/// highest evicted session.
+/// The maximum number of client identities for which a group separately remembers the highest
+/// evicted session.
 pub const SESSION_FLOORS_MAX: usize = 256;
 
 /// The maximum size in bytes of the reply that a session keeps. It fits a 16-byte result for each

@@ -38,8 +38,8 @@ pub enum Mutant {
     /// A replica that is not a caught-up leader refuses operations that its state does not know
     /// yet.
     AnyReplicaRefuses,
-    /// A deposed leader tells clients that their proposed requests were not executed, although they
-    /// may still commit.
+    /// A deposed leader replies to clients that their proposed requests were not executed, although
+    /// they may still commit.
     DeposedRefuses,
     /// An append with several entries leaves out one of them when it is written to the log.
     EntrySkipped,
@@ -53,17 +53,17 @@ pub enum Mutant {
     SealedOtherwise,
     /// A replica that has lost the end of its log counts as complete.
     EndNotMissed,
-    /// The former end of a log that lost entries is recorded only in the marks, and not in the hard
-    /// state.
+    /// The former end of a log that lost entries is recorded only in the watermarks, and not in the
+    /// hard state.
     LostEndUnwritten,
     /// A replica becomes leader before the entries that it fetched for a repair are durable.
     RepairNotStored,
-    /// A node that cannot prove its log complete votes without asking its peers how much of the log
-    /// they have seen.
+    /// A node that cannot prove its log complete votes without querying its peers how much of the
+    /// log they have seen.
     NobodyAsked,
     /// A node writes its own time into entries, regardless of the others' clocks.
     OwnClockBelieved,
-    /// A history read returns some entries with a changed byte.
+    /// A read of the archived log returns some entries with a changed byte.
     HistoryToldOtherwise,
     /// A quorum read does not wait for the entries that the other voters have.
     QuorumReadTooEarly,

@@ -73,7 +73,7 @@ pub struct Peer {
     /// True if a notice has reported the peer as silent. `was_full` is the same for its full log.
     pub(crate) was_silent: bool,
     pub(crate) was_full: bool,
-    /// True if the peer's last heartbeat said that its log is full.
+    /// True if the peer's last heartbeat reported that its log is full.
     pub is_full: bool,
     /// True if this core's log is full. The next envelope reports this to the peer.
     pub are_we_full: bool,

@@ -7,26 +7,27 @@
 //!
 //! | operation | purpose | body | reply |
 //! |---:|---|---|---|
-//! | 240 | register a session | nothing, or the client's origin as u32 | a `Verdict` |
-//! | 241 | look up a session (a read) | the client as u128 | the session, its last request, its origin and the group's level as u32 each, or nothing |
+//! | 240 | register a session | nothing, or the client identity as u32 | a `Verdict` |
+//! | 241 | look up a session (a read) | the client as u128 | the session, its last request, its client identity and the group's level as u32 each, or nothing |
 //! | a [`Once`]'s `operation` | execute once | batches of events for the inner operation | batches of results, and a `Verdict` |
-//! | a [`Once`]'s `told` | execute once | the same, followed by the session's origin as u32 | the same |
+//! | a [`Once`]'s `told` | execute once | the same, followed by the session's client identity as u32 | the same |
 //!
 //! Other operations go to the inner state machine unchanged. An entry's head holds the client's id
-//! and the number `session << 32 | request`, which together form the idempotency key. The *origin*
-//! of a session identifies whom it belongs to ([`origins`]). Group 0 assigns each session its number
-//! and origin, and the other groups learn both from the session's first request.
+//! and the number `session << 32 | request`, which together form the idempotency key. The *client
+//! identity* of a session, which the code calls its `origin`, says whom it belongs to
+//! ([`origins`]). Group 0 assigns each session its number and identity, and the other groups learn
+//! both from the session's first request.
 //!
 //! - A group executes each request number at most once, and repeats its reply byte for byte.
 //! - An evicted session is never mistaken for a new one. Up to the highest evicted session number
-//!   of an origin, a group serves only the sessions that it still remembers.
+//!   of a client identity, a group serves only the sessions that it still remembers.
 //! - A request from a gateway's client is executed only if the tables have capacity for all its
 //!   events, because those clients know no status for a full table.
 //! - A request is not executed while the inner state machine says that its events must wait for
 //!   unfinished work. The client retries it later.
 //! - Once requests name their callers, a certificate's session serves no other client.
 //! - A group remembers at most [`SESSIONS_MAX`] sessions. A new session evicts the least recently
-//!   used one of the origin that has the most sessions.
+//!   used one of the client identity that has the most sessions.
 
 pub mod origins;
 mod preview;
@@ -61,8 +62,8 @@ use crate::sessions::table::{Asked, Found, Table};
 pub struct Once {
     /// The operation's number, which the inner state machine must not use.
     pub operation: u8,
-    /// A second number for the same operation, which is used when the session's origin follows the
-    /// batches in the body.
+    /// A second number for the same operation, which is used when the session's client identity
+    /// follows the batches in the body.
     pub told: u8,
     /// The operation that the inner state machine executes for each batch.
     pub inner: u8,
@@ -195,15 +196,15 @@ impl<M: StateMachine> Sessions<M> {
     }
 
     /// Returns the `Once` that describes an operation, the batches in its payload, and the
-    /// session's origin if the payload has one. Returns `None` for other operations.
+    /// session's client identity if the payload has one. Returns `None` for other operations.
     fn once<'a>(&self, operation: u8, payload: &'a [u8]) -> Option<(Once, &'a [u8], Option<u32>)> {
         let mut all = self.once.iter();
         let once = *all.find(|once| [once.operation, once.told].contains(&operation))?;
         if operation == once.operation {
             return Some((once, payload, None));
         }
-        // A payload that is too short for an origin yields no batches, and is later refused as
-        // malformed.
+        // A payload that is too short for a client identity yields no batches, and is later refused
+        // as malformed.
         let told = U32::read_from_suffix(payload).ok();
         Some(told.map_or((once, &[], None), |(batches, origin)| {
             (once, batches, Some(origin.get()))
@@ -253,15 +254,16 @@ impl<M: StateMachine> Sessions<M> {
         Features::of(self.level()).certified_sessions
     }
 
-    /// Returns a session's request with the sender's true origin in it, or `None` if the request
-    /// has that origin or needs none.
+    /// Returns a session's request with the sender's true client identity in it, or `None` if the
+    /// request has that client identity or needs none.
     fn with_origin(&self, origin: u32, operation: u8, payload: &[u8]) -> Option<(u8, Vec<u8>)> {
         if operation == REGISTER {
             let is_valid = self.admit(operation, payload).is_ok();
             return is_valid.then(|| (REGISTER, origin.to_le_bytes().to_vec()));
         }
         let (once, batches, claimed) = self.once(operation, payload)?;
-        // Group 0 creates sessions only by registration, so it needs no origin in other requests.
+        // Group 0 creates sessions only by registration, so it needs no client identity in other
+        // requests.
         let is_true = claimed.map_or(self.table.registers(), |claimed| claimed == origin);
         (!is_true).then(|| (once.told, [batches, &origin.to_le_bytes()].concat()))
     }
@@ -511,7 +513,7 @@ impl<M: StateMachine> StateMachine for Sessions<M> {
     }
 
     fn take_sites(&mut self) -> u8 {
-        // Nothing says any more which rules the request has matched. Its own entry lies before this one.
+        // The rules that the request matched are not recorded. Its own entry lies before this one.
         let repeated = std::mem::take(&mut self.has_repeated).then(|| self.inner.residency());
         let most = repeated.flatten().map_or(0, Residency::sites_max);
         self.inner.take_sites().max(most)

@@ -245,7 +245,7 @@ impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
             if written.seq != UNASKED {
                 replica.raft.persisted(written.seq, now);
             }
-            // The mark must be updated before an acknowledgement of the write is sent.
+            // The watermark must be updated before an acknowledgement of the write is sent.
             replica.mark(written.slot, &mut self.io.wal);
             decide::carry(replica, written.slot, &mut self.shared.turn, now);
         }

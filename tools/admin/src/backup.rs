@@ -13,12 +13,12 @@ use crate::words::{display_nanos, lasting, timestamp};
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(crate) struct Backup {
-    /// The period of changes that a restore could lose. Without a moment, it is the time for which
-    /// one has been awaited.
+    /// The period of changes that a restore could lose. Without a restore point, it is the time for
+    /// which one has been awaited.
     pub(crate) age_ns: u64,
-    /// The time of the newest moment, in nanoseconds since the Unix epoch.
+    /// The time of the newest restore point, in nanoseconds since the Unix epoch.
     newest_ns: Option<u64>,
-    /// The kind and the description of the reason why the next moment is awaited.
+    /// The kind and the description of the reason why the next restore point is awaited.
     waits_for: Option<String>,
     cause: Option<String>,
     #[serde(skip_serializing)]
@@ -33,8 +33,8 @@ impl Backup {
         Self::deserialize(beside.get("backup")?).ok()
     }
 
-    /// Returns the report with the latest news. A former maker that is cut off has older news than
-    /// the current one, and the other nodes have only copies.
+    /// Returns the report with the latest information. A node that made the backup earlier and is
+    /// cut off knows less than the one that makes it, and the other nodes have only copies.
     pub(crate) fn best(reports: impl Iterator<Item = Self>) -> Option<Self> {
         reports.max_by_key(|one| (one.newest_ns, one.is_maker, std::cmp::Reverse(one.age_ns)))
     }

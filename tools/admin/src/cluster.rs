@@ -100,7 +100,7 @@ enum Verdict {
     Degraded,
     /// At least one group cannot write.
     Unavailable,
-    /// Too few nodes have answered to tell, and the others may be running.
+    /// Too few nodes have answered to decide, and the others may be running.
     #[default]
     Unknown,
 }
@@ -165,7 +165,7 @@ struct Node {
     store: Option<serde_json::Map<String, serde_json::Value>>,
     /// The totals of the sealed segments of all its cores.
     sealed: SealedTotals,
-    /// The places of the history of all its groups.
+    /// The storage locations of the history of all its groups.
     history: Places,
     /// The node's location, load and round-trip times. Older versions report none.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -308,8 +308,8 @@ fn redundancy<'a>(
     )
 }
 
-/// Returns the nodes that have not answered but may be running: their peers hear them, or they were
-/// not asked at all.
+/// Returns the nodes that have not answered but may be running: their peers reach them, or they
+/// were not queried at all.
 fn unseen(answers: &[Answered]) -> BTreeSet<u32> {
     let pages = || answers.iter().flat_map(|(_, answer)| answer).flatten();
     let is_none_silent = answers.iter().all(|(_, answer)| answer.is_ok());

@@ -19,7 +19,7 @@ use serde::Serialize;
 use crate::lock;
 use crate::words::{printable, printable_json, printable_lines, timestamp};
 
-/// The capacity, in lines, of the write queue and of the history in memory.
+/// The capacity, in lines, of the write queue and of the buffer of recent lines.
 const LINES_MAX: usize = 1_000;
 /// The length at which a message is truncated.
 const MESSAGE_BYTES_MAX: usize = 8_192;

@@ -1,4 +1,4 @@
-//! A *reading* is the sum of the reports of all cores of a node at one moment.
+//! A *reading* is the sum of the reports of all cores of a node at one instant.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -35,7 +35,7 @@ pub struct Profile {
     pub coordinates: Option<(f64, f64)>,
     /// The access rules of the admin port.
     pub access: Access,
-    /// The key, value and origin of each setting that the operator has given.
+    /// The key, value and source of each setting that the operator has given.
     pub settings: Vec<[String; 3]>,
     /// The reason why the last reload of the settings file did not take full effect, if it did not.
     pub not_taken: Option<String>,

@@ -1,4 +1,4 @@
-//! The *watch* takes a reading of the node every second, keeps the recent history, and derives the
+//! The *watch* takes a reading of the node every second, keeps the recent values, and derives the
 //! node's health from it.
 //!
 //! - The watch reads no clock. The caller passes the time, so tests can simulate it.
@@ -26,7 +26,7 @@ const ALONE_NS: u64 = 5 * SECOND;
 /// The time for which a starting node waits for leaderless groups before it reports ready anyway.
 const ELECTION_NS: u64 = 10 * SECOND;
 /// The number of readings over which rates and histograms are computed. `HISTORY` is the number of
-/// points in the history.
+/// points that are kept for the charts.
 const WINDOW: usize = 60;
 const HISTORY: usize = 900;
 const HOUR: u64 = 3_600 * SECOND;
@@ -196,7 +196,7 @@ impl Watch {
     }
 
     /// Estimates the days until the disk is full at its recent rate of growth. Returns `None` with
-    /// less than a day of history, or if the usage has not grown.
+    /// less than a day of measurements, or if the usage has not grown.
     pub(crate) fn disk_days_left(&self) -> Option<u64> {
         let (last, first) = (self.disk_hours.front()?, self.disk_hours.back()?);
         let (days, grown) = (

@@ -57,7 +57,7 @@ pub struct Base {
     /// The XXH3 hash of the snapshot's manifest.
     pub digest: u128,
     /// True if the snapshot was fetched from a peer. The entries that precede it in this node's log
-    /// may then belong to a different history.
+    /// may then belong to a different timeline.
     pub is_fetched: bool,
 }
 

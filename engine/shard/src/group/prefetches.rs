@@ -9,7 +9,7 @@ use raft::state_machine::QueryProgress;
 use crate::group::replica::Request;
 use crate::limits;
 
-/// A write that waits for its recall.
+/// A write that waits until the old rows that it may need are prefetched.
 #[derive(Debug)]
 pub(crate) struct Parked {
     pub(crate) request: Request,
@@ -25,7 +25,8 @@ impl Parked {
     }
 }
 
-/// The writes of one group that wait for their recalls, and its leader's knowledge of the horizon.
+/// The writes of one group that wait for their prefetches, and its leader's knowledge of the
+/// horizon.
 #[derive(Debug, Default)]
 pub(crate) struct Recalls {
     pub(crate) parked: VecDeque<Parked>,

@@ -3,7 +3,7 @@
 //!
 //! These entries exist only in memory on this node. If all replicas are damaged, the first one that
 //! is repaired sends its snapshot to the others, and that replaces their logs. The entries kept
-//! here are then the last copies of that part of the history.
+//! here are then the last copies of that part of the log.
 
 use std::collections::BTreeMap;
 

@@ -338,7 +338,7 @@ impl<M> Replica<M> {
         (self.raft.knows_lost_end() && first <= last).then_some((first, last))
     }
 
-    /// Writes this replica's term, vote, log position and losses to the marks, which are kept
+    /// Writes this replica's term, vote, log position and losses to the watermarks, which are kept
     /// beside the log so that a restart can detect missing records.
     pub fn mark<D: Device>(&self, slot: u32, wal: &mut Wal<D>) {
         let raft = &self.raft;

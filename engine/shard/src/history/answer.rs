@@ -1,4 +1,4 @@
-//! The wire format of requests that read a group's history, and of their replies.
+//! The wire format of requests that read a group's archived log, and of their replies.
 //!
 //! A request has the operation [`ENTRIES`] and a body of 16 bytes. The reply has a head of 24
 //! bytes, followed by pieces of entries. A large entry may be split over several replies.
@@ -29,7 +29,7 @@ pub use crate::operations::ENTRIES;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// The position in a group's history at which a read begins or continues.
+/// The position in a group's archived log at which a read begins or continues.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -41,7 +41,7 @@ pub struct Cursor {
     pub offset: U64,
 }
 
-/// The head of a reply to a history read.
+/// The head of a reply to a read of the archived log.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -81,8 +81,8 @@ const _: () = assert!(size_of::<PieceHead>() == 80, "as drawn");
 /// The head and the bytes of one piece of an entry in a reply.
 pub type Piece<'a> = (PieceHead, &'a [u8]);
 
-/// Parses the reply to a history read into its head and its pieces. Returns `None` if it is
-/// malformed.
+/// Parses the reply to a read of the archived log into its head and its pieces. Returns `None` if
+/// it is malformed.
 #[must_use]
 pub fn parse(body: &[u8]) -> Option<(AnswerHead, Vec<Piece<'_>>)> {
     let (head, mut rest) = AnswerHead::read_from_prefix(body).ok()?;

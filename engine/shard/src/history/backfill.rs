@@ -1,16 +1,16 @@
-//! Backfill, which fetches from peers the old entries that are missing from this node's history and
-//! seals them.
+//! Backfill, which fetches from peers the old entries that are missing from this node's archived
+//! log and seals them.
 //!
 //! ```text
 //! gap found -> entries requested from a peer, several at once -> entries sealed
 //! ```
 //!
 //! A node that lost its disks receives only a snapshot and the log after it. Without backfill it
-//! would not hold a copy of the older history.
+//! would not hold a copy of the older entries.
 //!
 //! - A peer sends only entries that it has applied, so they are committed and identical on all
 //!   nodes.
-//! - An entry is skipped once every other node has said that it lacks it. While a node is
+//! - An entry is skipped once every other node has replied that it lacks it. While a node is
 //!   unreachable, the request is repeated later.
 //! - Entries that the log confirms to be in the object store need no local copy and are not sent.
 //! - Backfill has the lowest priority. Sealing entries of the log or fetching a snapshot ends the
@@ -59,7 +59,7 @@ pub(crate) struct Backfill {
     /// The payload size of the entry that arrived last, which serves as the estimate for the next
     /// ones.
     largest: usize,
-    /// The time of the next check for gaps in the history.
+    /// The time of the next check for gaps in the archived log.
     pub(crate) look_at: Time,
     /// The slot and first index of the current gap, and the nodes that lack that entry, each with
     /// the next index that it has.
@@ -101,7 +101,7 @@ impl Backfill {
 }
 
 impl Histories {
-    /// Queues the groups that have a gap in their history, if the periodic check is due.
+    /// Queues the groups that have a gap in their archived log, if the periodic check is due.
     pub(crate) fn look_for_gaps<I: Interfaces>(&mut self, context: &mut Context<'_, I>, now: Time) {
         if self.sealing.history.is_none() || now < self.backfill.look_at {
             return;

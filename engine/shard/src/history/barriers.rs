@@ -1,7 +1,8 @@
-//! Seals a group's log up to its state machine's newest mark, so that a backup is only seconds old.
+//! Seals a group's log up to its state machine's newest backup barrier, so that a backup is only
+//! seconds old.
 //!
-//! - Only the leader seals for a mark. Followers wait for its receipts.
-//! - Receipts are no marks, so an idle group seals nothing.
+//! - Only the leader seals for a barrier. Followers wait for its receipts.
+//! - Receipts are no barriers, so an idle group seals nothing.
 //! - While a file waits for the store, later entries stay in the log. They are sealed together
 //!   afterwards, so an outage leaves no pile of small files.
 
@@ -15,7 +16,7 @@ use crate::history::offload::Offloading;
 use crate::history::orders::Order;
 
 impl Offloading {
-    /// Notices that a leader has applied the first entry of its term, or a mark.
+    /// Notices that a leader has applied the first entry of its term, or a barrier.
     #[inline]
     pub(crate) fn applied<M: StateMachine>(&mut self, slot: u32, replica: &Replica<M>) {
         if self.has_store() && replica.raft.role() == Role::Leader {
@@ -35,7 +36,7 @@ impl Offloading {
 }
 
 impl Histories {
-    /// Requests the sealing and the state that the newest mark of a group asks for.
+    /// Requests the sealing and the stored snapshot that a group's newest barrier requests.
     pub(crate) fn follow_mark<I: Interfaces>(&mut self, context: &mut Context<'_, I>, slot: u32) {
         let (replica, offloading) = (&mut context.groups[slot], &mut self.offloading);
         let (Some(history), Some(led)) = (self.sealing.history, offloading.led.get_mut(&slot))
@@ -81,7 +82,7 @@ impl Histories {
         led.is_some_and(|led| led.mark.is_some())
     }
 
-    /// Returns whether another mark has arrived since the segment for a backup was begun.
+    /// Returns whether another barrier has arrived since the segment for a backup was begun.
     pub(crate) fn is_backup_late(&self) -> bool {
         self.sealing.builder.as_ref().is_some_and(|builder| {
             let led = self.offloading.led.get(&builder.slot);

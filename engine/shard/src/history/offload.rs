@@ -7,7 +7,7 @@
 //! ```
 //!
 //! - Only leaders upload. A new leader first surveys the stored log, which shows how far its
-//!   predecessor got and whether the store has another history.
+//!   predecessor got and whether the store has another timeline.
 //! - A leader without keys uploads nothing while a peer encrypts its objects.
 //! - A receipt is an ordinary log entry. A replica may delete its local copies only after it has
 //!   applied the receipt.
@@ -110,10 +110,10 @@ pub struct StoreCounts {
     pub guessed_used_bytes: u64,
     /// The prefetched bytes that were evicted without having been read.
     pub guessed_wasted_bytes: u64,
-    /// The number of times that a group's chores ran, which expire, merge and delete its files in
-    /// the store.
+    /// The number of times that a group's store maintenance ran, which expires, merges and deletes
+    /// its files in the store.
     pub chores: u64,
-    /// The number of times that a group's chores failed and had to be tried again.
+    /// The number of times that a group's store maintenance failed and had to be tried again.
     pub chores_failed: u64,
     /// The number of segments in the store that expired.
     pub expired_segments: u64,
@@ -136,8 +136,8 @@ pub trait StoreClient {
     /// Returns the upload if too many are waiting. The caller should offer it again later.
     fn offer(&mut self, upload: Upload) -> Result<(), Upload>;
 
-    /// Tells the client that all nodes can read a manifest with pages, so that this group's manifest
-    /// may grow without a limit. It is called before each upload from that level on.
+    /// Informs the client that all nodes can read a manifest with pages, so that this group's
+    /// manifest may grow without a limit. It is called before each upload from that level on.
     fn allow_pages(&mut self, _group: u64) {}
 
     /// Appends the results of the uploads that have finished to `upload_results`.
@@ -155,8 +155,8 @@ pub trait StoreClient {
     /// segments of these groups.
     fn tend(&mut self, groups: &[u64]);
 
-    /// Returns true if the client carries out orders. Otherwise leaders neither check the stored
-    /// log nor store states.
+    /// Returns true if the client carries out commands ([`Order`]). Otherwise leaders neither check
+    /// the stored log nor store snapshots.
     fn takes_orders(&self) -> bool {
         false
     }
@@ -166,7 +166,7 @@ pub trait StoreClient {
         false
     }
 
-    /// Submits an order of a group's leader.
+    /// Submits a command of a group's leader.
     fn order(&mut self, _group: u64, _order: Order) {}
 
     /// Appends the client's messages for leaders to `events`, each with its group.
@@ -213,16 +213,16 @@ pub(crate) struct Offloading {
     pub(crate) surveys: usize,
     /// The number of the last log read for a survey.
     pub(crate) last_token: u64,
-    /// The groups that must store a state, by slot, each with the lowest index that it may have.
+    /// The groups that must store a snapshot, by slot, each with the lowest index that it may have.
     pub(crate) states_due: BTreeMap<u32, Index>,
-    /// The store client's messages about states, each with the slot of its group.
+    /// The store client's messages about stored snapshots, each with the slot of its group.
     pub(crate) state_events: Vec<(u32, Event)>,
-    /// The store client's answers to orders about old history, each with its token.
+    /// The store client's replies to commands about old history, each with its token.
     pub(crate) old_answers: Vec<(u64, raft::old_history::FileAnswer)>,
     pub(crate) standing: Standing,
-    /// The number of the cluster, once the store client was told it.
+    /// The number of the cluster, once it was sent to the store client.
     pub(crate) cluster: Option<u64>,
-    /// The origin and the result of the survey that the store client was last told.
+    /// The origin and the result of the survey that were last sent to the store client.
     identified: (Option<u64>, bool),
 }
 
@@ -360,7 +360,7 @@ impl Histories {
         files.is_expected(now) || self.offloading.space.is_expected(now)
     }
 
-    /// Tells the store client whose store it must have, if that is due or has changed.
+    /// Sends the cluster's identity to the store client, if that is due or has changed.
     fn identify<I: Interfaces>(&mut self, context: &Context<'_, I>, is_due: bool) {
         let (offloading, history) = (&mut self.offloading, self.sealing.history);
         let first = context.groups.replicas.first();
@@ -454,7 +454,7 @@ impl Histories {
             return;
         }
         if self.offloading.under_way.len() >= limits::UPLOADS_MAX {
-            // The end of any upload causes another look.
+            // The end of any upload causes another check.
             return;
         }
         let upload = Upload {

@@ -1,5 +1,5 @@
 //! The messages between a shard and its store client by which a leader checks the stored log and
-//! stores states.
+//! stores snapshots.
 //!
 //! ```text
 //! Survey -> Surveyed -> Accept or Refuse
@@ -18,7 +18,7 @@ use crate::group::manifest::Manifest;
 use crate::group::receipt::Receipt;
 
 /// The term and a checksum of an entry. The checksum covers the leader's clock in the entry's head,
-/// so it differs between two histories even if their terms and commands are equal.
+/// so it differs between two timelines even if their terms and commands are equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fingerprint {
     pub(crate) term: u64,
@@ -46,7 +46,7 @@ pub struct StoredLog {
     pub entry: Option<(u64, Fingerprint)>,
     /// The receipt for the newest segment, if that segment could be read.
     pub receipt: Option<Receipt>,
-    /// The index of the newest stored state, or 0 if there is none.
+    /// The index of the newest stored snapshot, or 0 if there is none.
     pub newest_state: u64,
 }
 
@@ -77,11 +77,11 @@ pub struct Standing {
     pub identity: Option<Arc<str>>,
     /// The reason why the store cannot be used, unless that has only just begun and may pass.
     pub fault: Option<Arc<str>>,
-    /// The seconds between two runs of the store's chores.
+    /// The seconds between two runs of the store maintenance.
     pub chores_every: u64,
 }
 
-/// A request of a group's leader to the store client.
+/// A command of a group's leader to the store client.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Order {
@@ -96,7 +96,8 @@ pub enum Order {
     Accept(u64),
     /// The stored log is not the leader's own.
     Refuse(Mismatch),
-    /// The group is being backed up, so its log may expire only when no kept moment needs it.
+    /// The group is being backed up, so its log may expire only when no kept restore point needs
+    /// it.
     KeepForBackup,
     /// Stores a snapshot and its chapters.
     StoreState {
@@ -107,11 +108,11 @@ pub enum Order {
         /// The state machine's time at or after the snapshot.
         time: u64,
     },
-    /// Stops storing the state. No answer follows.
+    /// Stops storing the snapshot. No answer follows.
     AbandonState,
     /// The answer to the [`Event::Read`] with this token, or `None` if the file cannot be read.
     Piece(u64, Option<Bytes>),
-    /// Reads a part of a file of old history. Followers may order this too.
+    /// Reads a part of a file of old history. Followers may send this too.
     ReadOld {
         /// A number that the answer repeats.
         token: u64,
@@ -140,12 +141,12 @@ pub enum Order {
         /// The number of the first file.
         file: u64,
     },
-    /// Asks whether the store is this cluster's. Every core orders this once a second, in the name
+    /// Checks whether the store is this cluster's. Every core sends this once a second, in the name
     /// of its first group.
     Identify {
         /// The cluster's number.
         cluster: u64,
-        /// The origin of the cluster's history, which only group 0 knows.
+        /// The origin of the cluster's timeline, which only group 0 knows.
         origin: Option<u64>,
         /// True if this node leads the group, and has found the stored log to be its own.
         is_surveyed: bool,
@@ -158,12 +159,12 @@ pub enum Order {
 pub enum Event {
     /// The answer to [`Order::Survey`].
     Surveyed {
-        /// The term in the order.
+        /// The term in the command.
         term: u64,
         /// The end of the stored log, or `None` if the store failed or is another cluster's.
         log: Option<StoredLog>,
     },
-    /// The client needs a piece of one of the state's files.
+    /// The client needs a piece of one of the snapshot's files.
     Read {
         /// A number that the answer repeats.
         token: u64,
@@ -176,14 +177,14 @@ pub enum Event {
     },
     /// The answer to [`Order::StoreState`].
     StateEnded {
-        /// The index of the state.
+        /// The index of the snapshot.
         index: u64,
         /// False if the upload failed and must be tried again.
         is_stored: bool,
     },
     /// The offered segment that begins at this index is damaged on the node's disk.
     Damaged(u64),
-    /// The answer to the order about old history that has this token.
+    /// The answer to the command about old history that has this token.
     Old(u64, raft::old_history::FileAnswer),
     /// The answer to [`Order::Identify`]. It is sent only when it has changed.
     Identified(Standing),

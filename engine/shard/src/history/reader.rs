@@ -30,13 +30,13 @@ use crate::limits;
 use crate::metrics::counts::HistoryCounts;
 use crate::turn::reply::Status;
 
-/// The bit that marks the token of a log read as belonging to a history read.
+/// The bit that marks the token of a log read as belonging to a read of the archived log.
 const READ_BIT: u64 = 1 << 61;
 /// The number of entries that one log read covers at most, since each may need a separate disk
 /// read.
 const STEP_ENTRIES: u64 = 128;
 
-/// The history reads that are in progress on one shard.
+/// The reads of the archived log that are in progress on one shard.
 #[derive(Default)]
 pub(crate) struct Reads {
     reading: VecDeque<Reading>,
@@ -45,7 +45,7 @@ pub(crate) struct Reads {
     pub(crate) counts: HistoryCounts,
 }
 
-/// The outcome of one step of a history read.
+/// The outcome of one step of a read of the archived log.
 enum ReadStep {
     /// The read can continue immediately.
     Goes,
@@ -62,14 +62,14 @@ impl Reads {
         self.reading.is_empty()
     }
 
-    /// Drops the history reads of a connection that was closed.
+    /// Drops the reads of the archived log of a connection that was closed.
     pub(crate) fn closed(&mut self, connection: ConnectionId) {
         self.reading
             .retain(|reading| reading.connection != connection);
     }
 
-    /// Handles the result of a log read if it belongs to a history read, and otherwise returns it
-    /// to the caller.
+    /// Handles the result of a log read if it belongs to a read of the archived log, and otherwise
+    /// returns it to the caller.
     pub(crate) fn have_read(&mut self, token: u64, read: LogRead) -> Option<(u64, LogRead)> {
         if token & READ_BIT == 0 {
             return Some((token, read));
@@ -108,7 +108,7 @@ fn kept_after(sealed: &SealedSegments, log: Option<(u64, u64)>, index: u64) -> O
 }
 
 impl Histories {
-    /// Validates a client's request for a group's history, and queues or refuses it.
+    /// Validates a client's request to read a group's archived log, and queues or refuses it.
     pub(crate) fn asked_for_entries<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -156,7 +156,7 @@ impl Histories {
         });
     }
 
-    /// Advances all history reads as far as the turn's budget allows.
+    /// Advances all reads of the archived log as far as the turn's budget allows.
     pub(crate) fn remember<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -214,7 +214,8 @@ impl Histories {
         wants
     }
 
-    /// Passes finished lookups in the object store to the history reads that wait for them.
+    /// Passes finished lookups in the object store to the reads of the archived log that wait for
+    /// them.
     fn arrived<I: Interfaces>(&mut self, context: &mut Context<'_, I>) {
         let mut lookup_results = std::mem::take(&mut self.reads.lookup_results);
         if let Some(store_client) = self.offloading.store_client() {

@@ -2,8 +2,8 @@
 //!
 //! - A segment is deleted when another one has replaced it, or when the group's log confirms that
 //!   it is in the object store.
-//! - Without an object store, the oldest segments are deleted when the history exceeds its size
-//!   limit.
+//! - Without an object store, the oldest segments are deleted when the archived log exceeds its
+//!   size limit.
 
 use raft::ids::Time;
 

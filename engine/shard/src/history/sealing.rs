@@ -165,8 +165,8 @@ impl Histories {
         Ok(())
     }
 
-    /// Returns the index up to which the group's log may be truncated without losing history.
-    /// Queues the group for sealing if that index is below `last`.
+    /// Returns the index up to which the group's log may be truncated without a gap in the archived
+    /// log. Queues the group for sealing if that index is below `last`.
     pub(crate) fn reaches<M>(
         &mut self,
         slot: u32,

@@ -317,8 +317,8 @@ impl SegmentBuilder {
     }
 }
 
-/// Returns the history options unchanged, unless a test has planted the fault that makes nodes seal
-/// with different codecs.
+/// Returns the options of the archived log unchanged, unless a test has planted the fault that
+/// makes nodes seal with different codecs.
 pub(crate) fn taste(history: &History, node: NodeId) -> History {
     let mut history = *history;
     if is_planted(Mutant::SealedByTaste) && node.0.is_multiple_of(2) {

@@ -1,7 +1,7 @@
 //! The survey, by which a leader makes sure that the stored log is a part of its own.
 //!
 //! A copy of a cluster, or a cluster that lost entries, has the same number and the same indexes as
-//! the one that filled the store. If it uploaded, the store would mix two histories.
+//! the one that filled the store. If it uploaded, the store would mix two timelines.
 //!
 //! - A leader writes nothing to the store until a survey in its term has passed. A failed upload
 //!   calls for another survey, because somebody else may have stored entries.
@@ -26,7 +26,7 @@ use crate::limits;
 
 /// The bit that marks the token of a log read as belonging to a survey.
 const READ_BIT: u64 = 1 << 58;
-/// The pause before a store with another history is surveyed again, in nanoseconds.
+/// The pause before a store with another timeline is surveyed again, in nanoseconds.
 const REFUSED_RETRY_NS: u64 = 20_000_000_000;
 
 /// The progress of a group's survey.
@@ -50,9 +50,9 @@ pub(crate) struct Led {
     pub(crate) survey: Survey,
     /// True if the last survey found the stored log longer than the leader's.
     was_beyond: bool,
-    /// The index of the newest mark that the leader has reacted to.
+    /// The index of the newest backup barrier that the leader has reacted to.
     pub(crate) mark: Option<Index>,
-    /// The index of the newest stored state, or 0.
+    /// The index of the newest stored snapshot, or 0.
     pub(crate) newest_state: u64,
     /// The index of a snapshot that waits until the stored log reaches it, or 0.
     pub(crate) waiting_state: u64,

@@ -94,7 +94,7 @@ impl LogSpace {
         let held = context.io.wal.entries(group);
         let first = held.map_or(u64::MAX, |(first, _)| first);
         if first <= last.0 {
-            // If the history is kept, the intact entries around the corrupt ones must be sealed
+            // If the log is archived, the intact entries around the corrupt ones must be sealed
             // first.
             if history.reaches(slot, replica, first, last.0) < last.0 {
                 context.turn.look_at_log = true;

@@ -1,7 +1,7 @@
 //! Truncation, which releases the oldest segments of a log that exceeds its retention size.
 //!
 //! - The oldest segment is released first.
-//! - An entry is released only if a durable snapshot covers it. If the history is kept, the entry
+//! - An entry is released only if a durable snapshot covers it. If the log is archived, the entry
 //!   must also be sealed or stored.
 //! - Entries that live followers or fetching peers still need are kept until the log is short of
 //!   space.

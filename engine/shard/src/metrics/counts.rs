@@ -73,7 +73,8 @@ pub struct MaintenanceCounts {
     pub entries_repaired: u64,
     /// The number of entries that were fetched from peers to repair the log.
     pub entries_refetched: u64,
-    /// The number of old entries that were fetched from peers to fill gaps in this node's history.
+    /// The number of old entries that were fetched from peers to fill gaps in this node's archived
+    /// log.
     #[serde(rename = "entries_recalled")]
     pub entries_backfilled: u64,
     /// The number of chapters that the scrub has read and checked.
@@ -86,13 +87,13 @@ pub struct MaintenanceCounts {
     pub chapters_repaired: u64,
 }
 
-/// Counters of a core's history reads since it started.
+/// Counters of a core's reads of the archived log since it started.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 pub struct HistoryCounts {
-    /// The number of history reads that were answered.
+    /// The number of reads of the archived log that were answered.
     pub history_reads: u64,
-    /// The number of history reads that were refused, for example because of overload, damage, or
-    /// an object store that did not answer in time.
+    /// The number of reads of the archived log that were refused, for example because of overload,
+    /// damage, or an object store that did not answer in time.
     pub history_refused: u64,
     /// The number of entries that were served from the log.
     pub history_from_log: u64,
@@ -100,6 +101,6 @@ pub struct HistoryCounts {
     pub history_from_files: u64,
     /// The number of entries that were served from the object store.
     pub history_from_store: u64,
-    /// The number of replies that reported a gap in the history.
+    /// The number of replies that reported a gap in the archived log.
     pub history_gaps: u64,
 }

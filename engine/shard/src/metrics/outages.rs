@@ -14,7 +14,7 @@ const WINDOW_NS: u64 = 120_000_000_000;
 const FLAPPING_NS: u64 = 30_000_000_000;
 /// The number of silences outside of outages that are no sign of jitter, such as two restarts of peers.
 const ALONE_MAX: usize = 2;
-/// The time after an outage for which a node asks not to be given leaderships.
+/// The time after an outage for which a node declines further leaderships.
 const WARY_NS: u64 = 10_000_000_000;
 
 /// The state of a node's links, from the best to the worst.
@@ -24,7 +24,7 @@ pub(crate) enum Links {
     Steady,
     /// There has been a recent outage. The node keeps its leaderships, but takes no more.
     Doubtful,
-    /// The peers that the node hears are at fewer sites than a rule demands.
+    /// The peers that the node reaches are at fewer sites than a rule demands.
     Lacking,
     /// There have been several outages.
     Flapping,
@@ -36,7 +36,7 @@ pub(crate) struct Outages {
     /// The times at which a peer fell silent, and at which an outage began, oldest first.
     silences: VecDeque<Time>,
     outages: VecDeque<Time>,
-    /// The number of silent peers at the last heartbeat, and whether most were heard then.
+    /// The number of silent peers at the last heartbeat, and whether most were reachable then.
     silent: usize,
     heard_most: bool,
     /// The last heartbeat during an outage.
@@ -47,7 +47,7 @@ impl Outages {
     /// Records how many of the peers are silent at a heartbeat, and returns the state of the links.
     pub(crate) fn heartbeat(&mut self, silent: usize, peers: usize, now: Time) -> Links {
         let hears_most = 2 * silent <= peers;
-        // The time before a node has first heard its peers is no outage.
+        // The time before a node has first received anything from its peers is no outage.
         if self.heard_most || self.last.is_some() {
             let fallen = silent.saturating_sub(self.silent);
             self.silences.extend(std::iter::repeat_n(now, fallen));

@@ -1,4 +1,4 @@
-//! The places at which the history of some groups is, and what reading it has cost.
+//! Where the history of some groups is stored, and what reading it has cost.
 
 use raft::old_history::Report;
 use raft::state_machine::StateMachine;

@@ -42,7 +42,7 @@ pub struct CoreReport {
     /// The node's object store counters: requests, failed jobs, bytes uploaded and bytes
     /// downloaded.
     pub store: [u64; 4],
-    /// The places of the history of the core's groups.
+    /// The storage locations of the history of the core's groups.
     pub history: crate::metrics::places::Places,
     /// True if the last snapshot, chapter or sealed segment could not be written.
     pub files_fail: bool,

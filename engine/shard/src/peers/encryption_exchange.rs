@@ -26,7 +26,7 @@ use crate::setup::Setup;
 const EVERY_NS: u64 = 1_000_000_000;
 
 impl Cluster {
-    /// Tells a peer what this node encrypts, if it encrypts anything.
+    /// Announces to a peer what this node encrypts, if it encrypts anything.
     pub(crate) fn announce_encryption(&mut self, transport: &mut dyn Transport, node: NodeId) {
         let flags = self.encryption.flags();
         let Some(peer) = self.peers.get(node).filter(|_| flags != 0) else {

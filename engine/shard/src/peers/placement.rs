@@ -43,7 +43,7 @@ pub fn count_sites<'a>(stated: impl Iterator<Item = &'a str>) -> usize {
 #[derive(Default)]
 pub(crate) struct Placements {
     pub(crate) own: Placement,
-    /// The site that each peer has told on its present connection.
+    /// The site that each peer has reported on its present connection.
     pub(crate) sites: BTreeMap<NodeId, String>,
     /// The address from which each peer has connected, or at which it was dialled.
     pub(crate) addresses: BTreeMap<NodeId, IpAddr>,

@@ -19,7 +19,7 @@ pub(crate) const ENTRY: u8 = 4;
 /// The request kind for one applied entry from the log or a sealed segment, which backfill uses.
 pub(crate) const OLD_ENTRY: u8 = 5;
 
-/// The request kind that reports the sender's log position, and asks which position the receiver
+/// The request kind that reports the sender's log position, and queries which position the receiver
 /// remembers for the sender.
 pub(crate) const POSITION: u8 = 6;
 
@@ -44,7 +44,7 @@ pub(crate) const STANDINGS: u8 = 24;
 /// The request kind that announces what the sender encrypts. It gets no reply.
 pub(crate) const ENCRYPTION: u8 = 32;
 
-/// The request kind that tells the sender's site. It gets no reply.
+/// The request kind that reports the sender's site. It gets no reply.
 pub(crate) const SITE: u8 = 33;
 
 /// Returns the kind of file that a request kind fetches, if it fetches a file.
@@ -54,5 +54,5 @@ pub(crate) fn kind_of(number: u8) -> Option<FileKind> {
         .find(|kind| kind_number(*kind) == number)
 }
 
-/// The file number with which a request asks for the newest manifest.
+/// The file number with which a request selects the newest manifest.
 pub(crate) const NEWEST: u64 = u64::MAX;

@@ -5,7 +5,7 @@
 //!  8  u64  term
 //! 16  u64  term, u64 index  of the last entry
 //! 32  u64  term, u64 index  of the last entry known to be committed
-//! 48  u64  term, u64 index  of the most up-to-date log end that the sender has heard of
+//! 48  u64  term, u64 index  of the most up-to-date log end that the sender knows of
 //! 64  u64  flags
 //! ```
 

@@ -88,8 +88,8 @@ pub struct Recovering<M> {
     /// True if the state machine does not hold the snapshot's state. All later entries then stay in
     /// `tail`.
     is_void: bool,
-    /// True if the marks had a newer term or vote than the log, which must therefore be written to
-    /// the log again.
+    /// True if the watermarks had a newer term or vote than the log, which must therefore be
+    /// written to the log again.
     is_restated: bool,
     /// The index up to which the log's entries may differ from the committed ones and must be
     /// discarded. Either a snapshot from a peer replaced them, or the entries that superseded them
@@ -113,8 +113,8 @@ pub struct Recovery<M> {
     groups: BTreeMap<GroupId, Recovering<M>>,
     losses: Losses,
     error: Option<RecoverError>,
-    /// True if the end of the log is lost, so that only the marks beside the log record the last
-    /// position.
+    /// True if the end of the log is lost, so that only the watermarks beside the log record the
+    /// last position.
     lacks_end: bool,
 }
 
@@ -151,8 +151,8 @@ impl<M: StateMachine> Recovery<M> {
         }
     }
 
-    /// Returns whether the end of the log is lost, so that only the marks beside the log record the
-    /// last position.
+    /// Returns whether the end of the log is lost, so that only the watermarks beside the log
+    /// record the last position.
     #[must_use]
     pub fn lacks_end(&self) -> bool {
         self.lacks_end

@@ -1,6 +1,7 @@
-//! The origins of sessions, among which a group shares its table of sessions fairly.
+//! The client identities (`origin` in the code) of sessions, among which a group shares its table
+//! of sessions fairly.
 //!
-//! | origin | whom the session belongs to |
+//! | identity | whom the session belongs to |
 //! |---|---|
 //! | 0 | any ledger client without a certificate |
 //! | `0xE` and 28 bits of a hash | the holder of a certificate that uses a ledger client |
@@ -31,7 +32,7 @@ pub fn hash(name: &impl Display) -> u32 {
     xxh3_64(&text.get_ref()[..text.position() as usize]) as u32
 }
 
-/// Returns the origin of a gateway's client whose name has this hash.
+/// Returns the identity of a gateway's client whose name has this hash.
 #[must_use]
 pub const fn of_gateway_client(hash: u32) -> u32 {
     OF_GATEWAY_CLIENT | hash & HASH
@@ -45,8 +46,9 @@ pub(crate) const fn is_of_ledger_client(origin: u32) -> bool {
     origin & !HASH == OF_LEDGER_CLIENT
 }
 
-/// Returns whether a session with this origin certainly belongs to another client than the caller. A
-/// gateway's origin may also be that of a local user, whose requests come from [`Caller::LOCAL`].
+/// Returns whether a session with this client identity certainly belongs to another client than the
+/// caller. A gateway's client identity may also be that of a local user, whose requests come from
+/// [`Caller::LOCAL`].
 pub(crate) fn is_anothers(origin: u32, caller: &Caller) -> bool {
     let is_named = is_of_ledger_client(origin)
         || origin & !HASH == OF_GATEWAY_CLIENT && *caller != Caller::LOCAL;

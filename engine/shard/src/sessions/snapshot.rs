@@ -4,8 +4,8 @@
 //! The format is described in `docs/internals/formats-shard.md` under "Sessions".
 //!
 //! - Two replicas at the same index write the same bytes.
-//! - The older versions can still be read. Version 1 has no origins, and version 2 has a single
-//!   eviction floor for all origins.
+//! - The older versions can still be read. Version 1 has no client identities, and version 2 has a
+//!   single eviction floor for all client identities.
 //! - Every length is checked against its limit before memory is allocated for it.
 
 use std::collections::BTreeMap;
@@ -33,11 +33,12 @@ struct Head {
     given: U32,
     floor: U32,
     count: U32,
-    /// The number of origins with an eviction floor of their own. It is zero before version 3.
+    /// The number of client identities with an eviction floor of their own. It is zero before
+    /// version 3.
     floors: U32,
 }
 
-/// The highest number of an evicted session of one origin.
+/// The highest number of an evicted session of one client identity.
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 struct Floor {
@@ -53,7 +54,7 @@ struct Row {
     request: U32,
     used_at: U64,
     reply_bytes: U32,
-    /// The origin of the session. It is zero in version 1.
+    /// The client identity of the session. It is zero in version 1.
     origin: U32,
 }
 
@@ -225,8 +226,8 @@ impl Restoring {
         Ok(())
     }
 
-    /// Parses the list of eviction floors. Returns `None` unless they are sorted by origin and each
-    /// is above the common floor.
+    /// Parses the list of eviction floors. Returns `None` unless they are sorted by client identity
+    /// and each is above the common floor.
     fn take_floors(&mut self) -> Option<()> {
         let (floors, begun) = (<[Floor]>::ref_from_bytes(&self.held).ok()?, self.begun?);
         let rise = floors.is_sorted_by(|one, next| one.origin.get() < next.origin.get());

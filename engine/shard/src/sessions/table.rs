@@ -5,12 +5,12 @@
 //!   digests of all sessions, and is updated incrementally.
 //! - A *floor* is the highest session number that was evicted. A session at or below the floor that
 //!   is not in the table counts as evicted, and is refused.
-//! - Groups other than 0 keep a floor for each origin (client network), so that a flood of sessions
-//!   from one origin does not get another origin's first request refused. The number of floors is
-//!   limited, and the origins with the lowest floors share a common one.
-//! - A request that names no origin is checked against the highest floor.
-//! - A new session evicts one from the origin with the most sessions, so that a flood from one
-//!   origin does not affect the others.
+//! - Groups other than 0 keep a floor for each client identity, so that a flood of sessions from
+//!   one client identity does not get another client identity's first request refused. The number
+//!   of floors is limited, and the client identities with the lowest floors share a common one.
+//! - A request that names no client identity is checked against the highest floor.
+//! - A new session evicts one from the client identity with the most sessions, so that a flood from
+//!   one client identity does not affect the others.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -41,7 +41,7 @@ pub struct Asked {
     pub session: u32,
     /// The number of the request within the session.
     pub request: u32,
-    /// The session's origin, if known.
+    /// The session's client identity, if known.
     pub origin: Option<u32>,
 }
 
@@ -51,7 +51,7 @@ pub(crate) struct Entry {
     pub(crate) session: u32,
     /// The number of the session's last executed request.
     pub(crate) request: u32,
-    /// The origin that the gateway reported for the client, or 0 if there is none.
+    /// The client identity that the gateway reported for the client, or 0 if there is none.
     pub(crate) origin: u32,
     /// The log index of the session's last request, including retries and keep-alives. It
     /// determines the order of eviction.
@@ -72,9 +72,10 @@ pub struct Table {
     entries_max: usize,
     /// The last session number that this group assigned.
     given: u32,
-    /// The highest evicted session number for the origins that have no floor of their own.
+    /// The highest evicted session number for the client identities that have no floor of their
+    /// own.
     floor: u32,
-    /// The highest evicted session number of each origin for which that is above `floor`.
+    /// The highest evicted session number of each client identity for which that is above `floor`.
     floors: BTreeMap<u32, u32>,
     registers: bool,
     sum: u128,
@@ -114,14 +115,14 @@ impl Table {
         self.entries.is_empty()
     }
 
-    /// Returns a client's session number, the number of its last request, and its origin.
+    /// Returns a client's session number, the number of its last request, and its client identity.
     #[must_use]
     pub fn session_of(&self, client: u128) -> Option<[u32; 3]> {
         let entry = &self.entries[self.place(client)?];
         Some([entry.session, entry.request, entry.origin])
     }
 
-    /// Registers a session for a client of this origin. `index` is the log index of the
+    /// Registers a session for a client of this client identity. `index` is the log index of the
     /// registration.
     pub fn register(&mut self, client: u128, origin: u32, index: u64) -> Found<'_> {
         if !self.registers || client == 0 {
@@ -339,7 +340,7 @@ impl Table {
         self.change(place, client, |_| {});
     }
 
-    /// Returns the highest session number of this origin that may have been evicted.
+    /// Returns the highest session number of this client identity that may have been evicted.
     fn floor_of(&self, origin: Option<u32>) -> u32 {
         let own = match origin {
             Some(origin) => self.floors.get(&origin).copied(),
@@ -365,7 +366,7 @@ impl Table {
     }
 
     /// Returns the index of the session to evict, which is the least recently used one of the
-    /// origins with the most sessions.
+    /// client identities with the most sessions.
     fn dispensable(&self) -> usize {
         let mut counts: FxHashMap<u32, usize> = FxHashMap::default();
         for entry in &self.entries {
@@ -417,8 +418,8 @@ impl Entry {
         head[20..24].copy_from_slice(&self.request.to_le_bytes());
         head[24..32].copy_from_slice(&self.used_at.to_le_bytes());
         head[32..].copy_from_slice(&self.origin.to_le_bytes());
-        // An origin of 0 is not hashed, so that the digests in snapshots of versions without
-        // origins stay valid.
+        // A client identity of 0 is not hashed, so that the digests in snapshots of versions
+        // without client identities stay valid.
         let told = if self.origin == 0 { 32 } else { head.len() };
         let seed = xxh3_128(&head[..told]);
         xxh3_128_with_seed(&self.reply, seed as u64) ^ seed

@@ -165,7 +165,7 @@ impl Background {
                     } else if history.sealing.is_making(name) {
                         history.seal_failed(context, now);
                     } else if !snapshots.refetch_failed(context, name, now) {
-                        snapshots.fetch_failed(context, name, error, now);
+                        snapshots.fetch_failed(context, name, now);
                     }
                 }
                 Completion::Removed(_, result) => {

@@ -102,7 +102,7 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
         self.background.history.sealing.counts
     }
 
-    /// Returns the counters of history reads since the start.
+    /// Returns the counters of reads of the archived log since the start.
     #[must_use]
     pub fn history_counts(&self) -> HistoryCounts {
         self.background.history.reads.counts

@@ -75,7 +75,7 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
 
 impl<D: Device, T: Transport, M: StateMachine> Shard<D, T, M> {
     /// Changes the retention options and the transfer rates of a running shard. Snapshots cannot be
-    /// turned on or off this way, because chapters and the history depend on them.
+    /// turned on or off this way, because chapters and the archived log depend on them.
     pub fn set_retention(&mut self, mut retention: RetentionOptions, now: Time) {
         let before = self.shared.setup.retention.snapshot_bytes;
         if before == 0 || retention.snapshot_bytes == 0 {

@@ -6,7 +6,7 @@
 //! - Until a group has a target configuration, the peers are the nodes of the layout, and any
 //!   unlisted nodes while they are connected.
 //! - A removed node stays a peer until it has had time to learn of its removal, and while this node
-//!   may still need history from it.
+//!   may still need to backfill from it.
 
 mod levels;
 pub mod orders;

@@ -1,9 +1,9 @@
-//! Queues the reads of clients, and answers questions about reads in progress.
+//! Queues the reads of clients, and answers queries about reads in progress.
 //!
-//! A client that has waited long for a read cannot tell a slow read from a lost one. So it asks,
-//! with a request to [`PROBE`], instead of sending the read again. A gateway whose client has gone
-//! ends that client's reads with requests to [`CANCEL`]. Gateways that get copies of one read
-//! choose one of them with requests to [`CLAIM`].
+//! A client that has waited long for a read cannot tell a slow read from a lost one. So it sends a
+//! request to [`PROBE`] instead of sending the read again. A gateway whose client has gone ends
+//! that client's reads with requests to [`CANCEL`]. Gateways that get copies of one read choose one
+//! of them with requests to [`CLAIM`].
 
 pub mod claims;
 pub(super) mod demands;
@@ -22,11 +22,11 @@ use crate::shard::reads::queues::Reads;
 use crate::shard::shared::SharedState;
 use crate::turn::Turn;
 
-/// The group number of a request that asks whether a read is in progress; see [`about`].
+/// The group number of a request that queries whether a read is in progress; see [`about`].
 pub const PROBE: u64 = CORE - 1;
 /// The group number of a request that ends a read; see [`about`].
 pub const CANCEL: u64 = CORE - 2;
-/// The group number of a gateway's request about a claim; see [`claims`].
+/// The group number of a gateway's request about a read lease; see [`claims`].
 pub const CLAIM: u64 = CORE - 3;
 /// The body of the reply to [`PROBE`] or [`CANCEL`] if the read was in progress. Otherwise it is empty.
 pub const IN_PROGRESS: &[u8] = &[1];

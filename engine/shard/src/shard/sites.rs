@@ -11,7 +11,7 @@ use raft::ids::{NodeId, Time};
 /// One shard's state for enforcing the residency of its groups.
 #[derive(Default)]
 pub(crate) struct Sites {
-    /// The peers that have been told this node's site on their present connection.
+    /// The peers to which this node's site was sent on their present connection.
     informed: BTreeSet<NodeId>,
     /// The peers and groups for which entries are withheld, each with the time since which they are.
     withheld: BTreeMap<(NodeId, u32), Time>,

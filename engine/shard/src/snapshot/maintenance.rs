@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! snapshot durable -> manifest durable -> base durable in the log
-//!     -> entries sealed if the history is kept -> log truncated -> older files removed
+//!     -> entries sealed if the log is archived -> log truncated -> older files removed
 //! ```
 //!
 //! - A crash between any two of these steps leaves either the older or the newer state intact.

@@ -1,7 +1,7 @@
-//! Carries out the orders with which state machines manage their old history
+//! Carries out the commands with which state machines manage their old history
 //! ([`raft::old_history`]), through the archive, the store client and the peers.
 //!
-//! - Every order gets one answer, unless its state machine was restored meanwhile.
+//! - Every command gets one answer, unless its state machine was restored meanwhile.
 //! - The files are named like chapters. Each one that is written is retired at once, so that a start
 //!   lists none of them.
 
@@ -29,7 +29,8 @@ use crate::turn::prefetch;
 /// The bit that marks the token of an archive read as belonging to old history.
 pub(crate) const READ_BIT: u64 = 1 << 57;
 
-/// The bytes of old history that a node reads back from the store in each period of its chores.
+/// The bytes of old history that a node reads back from the store in each period of the store
+/// maintenance.
 const STORE_SCRUB_BYTES: u64 = 32 << 20;
 
 const _: () = assert!(PEER_READ_BYTES <= limits::FETCH_PIECE_BYTES);
@@ -38,16 +39,16 @@ const _: () = assert!(PEER_READ_BYTES <= limits::FETCH_PIECE_BYTES);
 #[derive(Clone, Copy)]
 struct Asker {
     slot: u32,
-    /// The replica's number of restores when the order was given.
+    /// The replica's number of restores when the command was given.
     restores: u64,
     /// The state machine's own token.
     token: u64,
 }
 
-/// The orders of one shard's state machines that are in progress.
+/// The commands of one shard's state machines that are in progress.
 #[derive(Default)]
 pub(crate) struct OldHistories {
-    /// The groups whose state machines may have new orders.
+    /// The groups whose state machines may have new commands.
     pub(crate) due: BTreeSet<u32>,
     /// The groups whose indexes lag, so that the archive must hurry.
     pub(crate) late: BTreeSet<u32>,
@@ -59,7 +60,7 @@ pub(crate) struct OldHistories {
     last_token: u64,
     /// The reads that the archive has not accepted yet: token, file, offset and length.
     reads: VecDeque<(u64, Name, u64, usize)>,
-    /// The token of each file that is being written, in the order of the orders.
+    /// The token of each file that is being written, in the order of the commands.
     writes: Vec<(Name, u64)>,
     /// The token and the time of each request to a peer, by the request's id.
     of_peers: BTreeMap<u64, (u64, Time)>,
@@ -101,8 +102,8 @@ impl OldHistories {
         self.due.is_empty() && self.askers.is_empty()
     }
 
-    /// Gives every group that has chapters another look, and gives up requests that no peer answers.
-    /// With a store, group 0 gets one too, because its history may need an origin.
+    /// Schedules a check of every group that has chapters, and gives up requests that no peer
+    /// answers. With a store, group 0 is checked too, because its history may need an origin.
     pub(crate) fn tick<I: Interfaces>(
         &mut self,
         context: &Context<'_, I>,
@@ -126,8 +127,8 @@ impl OldHistories {
             .extend(lost.map(|(_, (token, _))| (token, Err(FileError::Failed))));
     }
 
-    /// Delivers the answers, and submits the new orders. Returns true if a read or a recall that
-    /// waits may be able to continue.
+    /// Delivers the answers, and submits the new commands. Returns true if a read or a prefetch
+    /// that waits may be able to continue.
     pub(crate) fn advance<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -229,7 +230,7 @@ impl OldHistories {
         conditions
     }
 
-    /// Begins the order with the token `last_token`.
+    /// Begins the command with the token `last_token`.
     fn submit<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -321,7 +322,7 @@ impl OldHistories {
         true
     }
 
-    /// Takes a part of a file from a peer. Returns false if no order has asked for it.
+    /// Takes a part of a file from a peer. Returns false if no command has requested it.
     pub(crate) fn part_came(&mut self, head: &PartHead, bulk: &Bytes) -> bool {
         let Some((token, _)) = self.of_peers.remove(&head.id) else {
             return false;

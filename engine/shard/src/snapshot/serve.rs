@@ -165,7 +165,7 @@ impl Serves {
             return;
         };
         if ask.total == 0 {
-            // A file of old history is asked for without knowing its length, or whether it exists.
+            // A file of old history is requested without knowing its length, or whether it exists.
             let asked = (ask.head.bytes as usize).min(limits::FETCH_PIECE_BYTES);
             let read = result.as_ref().map_or(0, Bytes::len);
             self.bucket.give_back(asked.saturating_sub(read) as u64);

@@ -37,7 +37,7 @@ impl Snapshots {
             Err(ReadError::Busy) => return false,
             Err(_) => {
                 // Gap repair gets no sealed entries, so that a replica that lost its snapshot does
-                // not replay the entire history.
+                // not replay the entire archived log.
                 let slot = slot.filter(|_| ask.term.is_none());
                 let sealed = slot.map(|slot| &context.groups[slot].files.sealed);
                 match sealed.and_then(|sealed| sealed.entry(index).ok().flatten()) {

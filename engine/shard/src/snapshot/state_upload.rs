@@ -1,14 +1,16 @@
-//! Takes the snapshot that a mark asks for, and passes it with its chapters to the store client.
+//! Takes the snapshot that a backup barrier requests, and passes it with its chapters to the store
+//! client.
 //!
 //! ```text
-//! mark -> snapshot durable -> log stored up to the snapshot -> files read in pieces -> state stored
+//! barrier -> snapshot durable -> log stored up to it -> files read in pieces -> snapshot stored
 //! ```
 //!
-//! - The stored log reaches every stored state, so a survey of the log also covers the states.
-//! - The store has the old history that a stored state leaves out.
+//! - The stored log reaches every stored snapshot, so a survey of the log also covers the
+//!   snapshots.
+//! - The store has the old history that a stored snapshot leaves out.
 //! - The snapshot's file stays until the upload ends, even if a newer snapshot replaces it.
-//! - The client asks for each piece, and the archive's thread reads it. The core copies nothing.
-//! - A leader that steps down abandons the upload. Its successor sees the same mark.
+//! - The client requests each piece, and the archive's thread reads it. The core copies nothing.
+//! - A leader that steps down abandons the upload. Its successor sees the same barrier.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -26,20 +28,21 @@ use crate::history::orders::{Event, Order};
 use crate::limits;
 use crate::snapshot::Snapshots;
 
-/// The bit that marks the token of an archive read as belonging to the upload of a state. The other
-/// bits are the store client's token.
+/// The bit that marks the token of an archive read as belonging to the upload of a snapshot. The
+/// other bits are the store client's token.
 pub(crate) const READ_BIT: u64 = 1 << 58;
 
-/// A state that is being uploaded, or that waits for the log or for another attempt.
+/// A snapshot that is being uploaded, or that waits for the log or for another attempt.
 struct StateUpload {
     term: Term,
     manifest: Manifest,
     time: u64,
-    /// The time from which the state may be passed to the client, or `None` while the client has it.
+    /// The time from which the snapshot may be passed to the client, or `None` while the client has
+    /// it.
     due: Option<Time>,
 }
 
-/// One shard's uploads of states.
+/// One shard's uploads of snapshots.
 #[derive(Default)]
 pub(crate) struct StateUploads {
     by_slot: BTreeMap<u32, StateUpload>,
@@ -74,7 +77,7 @@ impl StateUploads {
     }
 }
 
-/// Returns whether the store has the chapters that a state leaves out.
+/// Returns whether the store has the chapters that a snapshot leaves out.
 fn has_old_history(machine: &impl StateMachine, manifest: &Manifest) -> bool {
     let stored = machine
         .old_history()
@@ -82,7 +85,7 @@ fn has_old_history(machine: &impl StateMachine, manifest: &Manifest) -> bool {
     manifest.chapters.listed().0 <= stored
 }
 
-/// Returns the index of a newer snapshot that is asked for while this upload still waits for old
+/// Returns the index of a newer snapshot that is requested while this upload still waits for old
 /// history. That wait may end by an accepted loss, of which the older snapshot knows nothing.
 fn replacement(machine: &impl StateMachine, upload: &StateUpload) -> Option<Index> {
     let newer =
@@ -91,7 +94,7 @@ fn replacement(machine: &impl StateMachine, upload: &StateUpload) -> Option<Inde
 }
 
 impl Snapshots {
-    /// Advances the uploads of states. `cluster` is the cluster's number.
+    /// Advances the uploads of snapshots. `cluster` is the cluster's number.
     pub(crate) fn upload_states<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -145,7 +148,7 @@ impl Snapshots {
         }
     }
 
-    /// Pins the snapshots that marks have asked for, and requests those that do not exist yet.
+    /// Pins the snapshots that barriers have requested, and requests those that do not exist yet.
     fn begin_states<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,

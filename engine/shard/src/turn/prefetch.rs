@@ -1,11 +1,12 @@
-//! The recall stage, in which a leader proposes the writes that had to wait for old history, and
+//! The prefetch stage, in which a leader proposes the writes that had to wait for old history, and
 //! moves the horizon.
 //!
 //! - Every write is searched below the highest horizon that is in the log before it.
 //! - A write that waits for the disk holds up only later writes of its own client.
 //! - A write that would wait for a store or a peer is *deferred*: it is refused as "busy" while its
 //!   pages are fetched, so that its client can send other payments meanwhile.
-//! - The recall entries and their write are proposed in one turn, so nothing comes between them.
+//! - The entries with the prefetched rows and their write are proposed in one turn, so nothing
+//!   comes between them.
 
 use bytes::Bytes;
 use raft::effects::Role;
@@ -37,8 +38,8 @@ fn show_tail<M: StateMachine>(replica: &mut Replica<M>) {
     }
 }
 
-/// Begins the recall of a write on the leader. Returns the write if it needs no old history, `None`
-/// if it waits, and otherwise the status of its refusal.
+/// Begins the prefetch of a write on the leader. Returns the write if it needs no old history,
+/// `None` if it waits, and otherwise the status of its refusal.
 #[inline]
 pub(crate) fn begin<M: StateMachine>(
     replica: &mut Replica<M>,
@@ -72,7 +73,7 @@ pub(crate) fn begin<M: StateMachine>(
     Ok(None)
 }
 
-/// The work that the shard must schedule for a group's waiting writes after the recall stage.
+/// The work that the shard must schedule for a group's waiting writes after the prefetch stage.
 #[derive(Default)]
 pub(crate) struct Needs {
     /// True if a write may be able to continue at once, so the shard must run another turn.
@@ -81,8 +82,8 @@ pub(crate) struct Needs {
     pub(crate) pages: bool,
 }
 
-/// Continues a group's recalls, and proposes the writes whose recalls are complete. No other write
-/// of the group may be waiting to be proposed. `time` is the timestamp for new entries.
+/// Continues a group's prefetches, and proposes the writes whose prefetches are complete. No other
+/// write of the group may be waiting to be proposed. `time` is the timestamp for new entries.
 pub(crate) fn advance<M: StateMachine>(
     replica: &mut Replica<M>,
     slot: u32,
@@ -169,13 +170,13 @@ fn is_still_full<M: StateMachine>(replica: &Replica<M>, parked: &Parked) -> bool
         && replica.machine.admit_for(asker, head.operation, payload) == Err(Refusal::Full)
 }
 
-/// Returns whether the recall stage has something to do for this replica.
+/// Returns whether the prefetch stage has something to do for this replica.
 pub(crate) fn is_due<M: StateMachine>(replica: &Replica<M>) -> bool {
     let may_go = |parked: &Parked| wait_of(&replica.machine, &parked.progress()) != Wait::Disk;
     replica.recalls.parked.iter().any(may_go) || due_horizon(replica).is_some()
 }
 
-/// Returns why the read or the recall with this progress is unfinished.
+/// Returns why the read or the prefetch with this progress is unfinished.
 pub(crate) fn wait_of(machine: &impl StateMachine, progress: &QueryProgress) -> Wait {
     machine
         .old_history()

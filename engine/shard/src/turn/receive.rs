@@ -113,7 +113,8 @@ pub(crate) fn accept<M: StateMachine>(
     let admission = match admit(replica, &head, &frame.bulk, now) {
         Ok(admission) => admission,
         Err(Refusal::Busy) if waiting.for_chapters => Admission::Write,
-        // A full table takes a write whose ids exist, and only a recall can tell that of old ones.
+        // A full table takes a write whose ids exist, and for old ids only a prefetch can find that
+        // out.
         Err(Refusal::Full) if has_horizon(replica) => {
             is_full = true;
             Admission::Write
@@ -152,7 +153,7 @@ pub(crate) fn accept<M: StateMachine>(
     Received::Waits
 }
 
-/// Queues a write for its proposal or for its recall, or returns the status of its refusal.
+/// Queues a write for its proposal or for its prefetch, or returns the status of its refusal.
 fn queue<M: StateMachine>(
     replica: &mut Replica<M>,
     waiting: &mut Waiting,

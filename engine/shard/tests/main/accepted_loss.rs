@@ -163,7 +163,7 @@ fn a_survivor_that_returns_too_late_keeps_its_entries_and_says_so() {
         world.run_for(10 * SECOND);
         assert_eq!(troubles(&world, 3), ["replica_diverged"]);
         // The operator follows the status's advice, and makes the group return to this replica's
-        // history.
+        // timeline.
         replace_disks(&mut world, &[1, 2]);
         accept_on(&mut world, &[3]);
         continues_with(&mut world, 6);

@@ -1,5 +1,5 @@
-//! Tests that a node which returns with an empty disk rebuilds its copy of the history from its
-//! peers.
+//! Tests that a node which returns with an empty disk rebuilds its copy of the archived log from
+//! its peers.
 
 use raft::ids::GroupId;
 use shard::sealed_segments::History;
@@ -15,7 +15,7 @@ fn add_all(world: &mut World) {
     add_many(world, 0..ADDED, 50_000);
 }
 
-/// Returns a cluster of three nodes that keep their history, and the one node whose disk was then
+/// Returns a cluster of three nodes that archive their logs, and the one node whose disk was then
 /// replaced by an empty one.
 fn emptied(history: History, add: impl FnOnce(&mut World)) -> (World, u32) {
     let mut world = World::retention(3, 1, SMALL, Some(history), None);
@@ -42,7 +42,8 @@ fn empty(world: &mut World, node: u32) {
     });
 }
 
-/// Returns the first index of the node's log, and the index up to which its history has no gap.
+/// Returns the first index of the node's log, and the index up to which its archived log has no
+/// gap.
 fn log_and_reach(world: &World, node: u32) -> (u64, u64) {
     let shard = world.shard(node);
     let sealed = shard.sealed_of(GroupId(0)).expect("a group");
@@ -88,7 +89,7 @@ fn its_copy_is_as_good_when_those_that_it_had_it_from_are_gone() {
     let next = 1 + node % 3;
     let found = whole_history(&world, node, 0);
     empty(&mut world, next);
-    // Stop the third node, so that the backfilled node is the only source of the history.
+    // Stop the third node, so that the backfilled node is the only source of the archived log.
     let third = 1 + next % 3;
     world.kill(third, Crash::Nothing);
     wait_for_its_history(&mut world, next);

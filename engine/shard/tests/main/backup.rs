@@ -1,5 +1,5 @@
-//! Tests that leaders store their log and their states when marks ask for it, and only in a store
-//! that has no other history.
+//! Tests that leaders store their log and their snapshots when backup barriers request it, and only
+//! in a store that has no other timeline.
 
 use net::request::Status;
 use raft::ids::{GroupId, Index};
@@ -31,7 +31,7 @@ fn cluster(nodes: u32, terms: Terms, vault: &Vault) -> World {
     world
 }
 
-/// Marks group 0, and returns the index of the mark.
+/// Writes a backup barrier into group 0, and returns its index.
 fn mark(world: &mut World, asks_for_snapshot: bool) -> u64 {
     let leader = world.elect();
     let payload = vec![1; asks_for_snapshot.into()];

@@ -1,4 +1,4 @@
-//! Tests that every acknowledged write survives when processes are killed at critical moments.
+//! Tests that every acknowledged write survives when processes are killed at critical times.
 
 use wal::device::memory::{Crash, Fault};
 

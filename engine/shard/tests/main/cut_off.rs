@@ -94,7 +94,7 @@ impl Cut {
     }
 
     /// Checks that every acknowledged payload was applied, and that every node can read its entire
-    /// history.
+    /// archived log.
     fn ends_well(mut self) {
         let found = numbers(&self.world.settle(0));
         let is_there = |number: &u32| found.contains(number);

@@ -22,9 +22,9 @@ enum Fate {
     /// The end of the log is overwritten with zeros, and the machine lost power some time after the
     /// last write.
     ErasedWithoutPower,
-    /// The log and its marks are replaced by earlier copies.
+    /// The log and its watermarks are replaced by earlier copies.
     PutBack,
-    /// The log is replaced by an earlier copy, but the marks beside it are not.
+    /// The log is replaced by an earlier copy, but the watermarks beside it are not.
     LogPutBack,
     New,
 }
@@ -141,8 +141,8 @@ fn an_end_that_neither_marks_nor_peers_recorded_is_sent_again() {
     world.run_for(SECOND);
     let disk = world.disks[2].clone();
     let mut expected = vec![payload(0)];
-    // The marks and the peers record log positions only at intervals, so some of these rounds lose
-    // a write that neither has recorded.
+    // The watermarks and the peers record log positions only at intervals, so some of these rounds
+    // lose a write that neither has recorded.
     for number in 1..6 {
         let earlier = disk.image();
         world.add(0, &payload(number));

@@ -10,7 +10,7 @@
 //!   until the group has a leader again. `QUORATE_SEEDS_FACTOR=0` does that for all crashes, and
 //!   `QUORATE_SEEDS_PART=k/n` runs one part of them.
 //! - After each recovery, every acknowledged payload must be present, no payload that was never
-//!   sent may appear, and every entry of the history must be readable.
+//!   sent may appear, and every entry of the archived log must be readable.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Tests that a group's history can be read from any index wherever its entries are, and that gaps
-//! and unavailable entries are reported.
+//! Tests that a group's archived log can be read from any index wherever its entries are, and that
+//! gaps and unavailable entries are reported.
 
 use net::request::Status;
 use raft::ids::GroupId;
@@ -14,7 +14,7 @@ use crate::snapshots::{SMALL, add_many, noise, numbers, payload};
 use crate::vault::Vault;
 use crate::world::{SECOND, World};
 
-/// Sends one history read to a node, and returns the status and the body of the reply.
+/// Sends one read of the archived log to a node, and returns the status and the body of the reply.
 fn ask(world: &mut World, node: u32, group: u64, index: u64, offset: u64) -> (Status, Vec<u8>) {
     let body = [index, offset].map(u64::to_le_bytes).concat();
     let id = world.ask(node, group, ENTRIES, &body, true);
@@ -24,10 +24,11 @@ fn ask(world: &mut World, node: u32, group: u64, index: u64, offset: u64) -> (St
 
 /// The index and the payload of each entry that was read.
 type Read = Vec<(u64, Vec<u8>)>;
-/// The first and the last index of each gap in the history.
+/// The first and the last index of each gap in the archived log.
 type Gaps = Vec<(u64, u64)>;
 
-/// Reads a node's entire history from the index `from` on, and returns its entries and its gaps.
+/// Reads a node's entire archived log from the index `from` on, and returns its entries and its
+/// gaps.
 fn read_all(world: &mut World, node: u32, from: u64) -> (Read, Gaps) {
     let (mut found, mut gaps) = (Read::new(), Gaps::new());
     let (mut index, mut offset) = (from, 0);
@@ -135,8 +136,8 @@ fn an_entry_that_does_not_fit_an_answer_comes_in_pieces() {
 
 #[test]
 fn what_is_kept_nowhere_is_told_as_a_gap() {
-    // The cases are a local history with a size limit, a store that deleted the oldest entries, and
-    // no history at all.
+    // The cases are a local archived log with a size limit, a store that deleted the oldest
+    // entries, and no archived log at all.
     let history = History {
         bytes_max: 100 << 10,
         ..TINY

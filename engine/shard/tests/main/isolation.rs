@@ -199,7 +199,7 @@ fn waiting_requests_pin_no_receive_buffer() {
     world.run_until(SECOND, "it begins", |_| SCANS.get() == 1);
     assert!(buffers.iter().all(|one| one.is_empty() || one.is_unique()));
     assert_eq!(answer(&mut world, scan(3).id).0, Status::Malformed);
-    // The oversized order did not wait behind the other reports.
+    // The oversized membership change did not wait behind the other reports.
     let replies = world.replies.iter().filter(|(head, _)| head.group == CORE);
     let replies: Vec<_> = replies.map(|(head, _)| (head.id, head.status)).collect();
     let expected = [

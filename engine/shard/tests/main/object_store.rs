@@ -29,13 +29,13 @@ struct Inner {
     /// True if lookups get no reply. If `is_down` is true, they fail instead.
     is_deaf: bool,
     is_down: bool,
-    /// The number of times that chores were requested for each group.
+    /// The number of times that store maintenance was requested for each group.
     tended: BTreeMap<u64, u64>,
     /// True once a shard has allowed pages in a manifest.
     allows_pages: bool,
-    /// The indexes of group 0's stored states.
+    /// The indexes of group 0's stored snapshots.
     states: Vec<u64>,
-    /// True while the files of states are not read.
+    /// True while the files of snapshots are not read.
     holds_states: bool,
     mismatches: Vec<Mismatch>,
 }
@@ -50,7 +50,7 @@ pub(crate) struct VaultClient {
     number: u64,
     questions: Vec<(u64, u64, u64)>,
     events: Vec<(u64, Event)>,
-    /// The state that is being stored, and the number of its files that were read.
+    /// The snapshot that is being stored, and the number of its files that were read.
     state: Option<(Manifest, usize)>,
     is_reading: bool,
 }
@@ -115,7 +115,7 @@ impl Vault {
         (inner.is_deaf, inner.is_down) = (is_deaf, is_down);
     }
 
-    /// Returns how often the group's leaders have requested chores.
+    /// Returns how often the group's leaders have requested store maintenance.
     pub(crate) fn tended(&self, group: u64) -> u64 {
         self.0.borrow().tended.get(&group).copied().unwrap_or(0)
     }

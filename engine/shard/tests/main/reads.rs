@@ -109,7 +109,7 @@ fn a_running_read_ends_when_its_connection_closes_or_it_is_cancelled() {
     assert_eq!(world.shard(leader).reads_open(), (0, 0));
 }
 
-/// Sends a request about the claim on one read, and returns whether another gateway has it.
+/// Sends a request about the lease on one read, and returns whether another gateway has it.
 pub(crate) fn is_taken(
     world: &mut World,
     gateway: ConnectionId,

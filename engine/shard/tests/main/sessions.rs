@@ -63,7 +63,7 @@ impl Group {
         self.apply(client, number(session, request), 250, &body(&[1]))
     }
 
-    /// Applies a session's request that names its origin, and returns the outcome.
+    /// Applies a session's request that names its client identity, and returns the outcome.
     fn outcome_from(&mut self, origin: u32, client: u128, session: u32, request: u32) -> Outcome {
         let payload = [&body(&[1])[..], &origin.to_le_bytes()].concat();
         let reply = self.apply(client, number(session, request), 252, &payload);
@@ -172,13 +172,14 @@ fn a_flood_from_one_origin_pushes_out_its_own_sessions() {
     for (client, &session) in (1..).zip(&quiet) {
         assert_eq!(group.outcome(client, session, 1), Outcome::Done, "{client}");
     }
-    // The flooding origin keeps only its newest sessions, in the 156 of 256 rows that the others do
-    // not use.
+    // The flooding client identity keeps only its newest sessions, in the 156 of 256 rows that the
+    // others do not use.
     let last = |client: u128| (client - 1000) as u32 + 101;
     assert_eq!(group.outcome(2999, last(2999), 1), Outcome::Done);
     assert_eq!(group.outcome(2844, last(2844), 1), Outcome::Done);
     assert_eq!(group.outcome(2843, last(2843), 1), Outcome::NoSession);
-    // Two flooding origins share the remaining rows, and an origin with fewer sessions loses none.
+    // Two flooding client identities share the remaining rows, and a client identity with fewer
+    // sessions loses none.
     for client in 5000..8000 {
         group.register_from(8, client);
     }
@@ -239,8 +240,8 @@ fn a_flood_from_one_origin_ends_nobody_elses_session_in_a_group_that_gives_no_nu
     // accepted.
     assert_eq!(group.outcome_from(1, 500, 500, 1), Outcome::Done);
     assert_eq!(group.outcome_from(7, 501, 501, 1), Outcome::Done);
-    // Sessions that the flood evicted stay evicted. A session without an origin is refused too,
-    // because it may belong to the flood.
+    // Sessions that the flood evicted stay evicted. A session without a client identity is refused
+    // too, because it may belong to the flood.
     let lost = flood.end - SESSIONS_MAX as u32 + 100 - 1;
     let count = group.count();
     for session in [flood.start, lost] {
@@ -258,8 +259,8 @@ fn a_flood_from_one_origin_ends_nobody_elses_session_in_a_group_that_gives_no_nu
 #[test]
 fn of_more_origins_than_are_remembered_the_lowest_floors_become_one() {
     let mut group = Group::new(false);
-    // Each origin opens two sessions, and there are so many origins that most of the sessions are
-    // evicted.
+    // Each client identity opens two sessions, and there are so many client identities that most of
+    // the sessions are evicted.
     let origins = 3 * SESSIONS_MAX as u32;
     let mut session = 0;
     let mut done = Vec::new();
@@ -529,7 +530,7 @@ fn a_snapshot_without_origins_is_read() {
     assert_eq!((restored.digest(), machine.digest()), (then, then));
 }
 
-/// Group 0 registers 258 sessions from three origins, so that two are evicted.
+/// Group 0 registers 258 sessions from three client identities, so that two are evicted.
 #[test]
 fn a_snapshot_that_knew_one_floor_is_read() {
     let mut machine = Sessions::new(Kept::default(), ONCE, true);
@@ -552,11 +553,11 @@ fn a_snapshot_that_knew_one_floor_is_read() {
         }
         restored.end_restore().expect("all of it");
         assert_eq!(restored.digest(), digest_then, "in pieces of {cut}");
-        // The evicted sessions and the origins are preserved, so the next snapshot differs only in
-        // its version.
+        // The evicted sessions and the client identities are preserved, so the next snapshot
+        // differs only in its version.
         assert_eq!(snapshot(&mut restored, 1 << 20)[5..], bytes[5..]);
     }
-    // A snapshot of version 2 that claims a floor for a single origin is malformed.
+    // A snapshot of version 2 that claims a floor for a single client identity is malformed.
     bytes[20] = 1;
     let mut refusing = Sessions::new(Kept::default(), ONCE, true);
     refusing.begin_restore();

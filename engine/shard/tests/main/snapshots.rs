@@ -1,5 +1,5 @@
 //! Tests snapshots, chapters and truncation, and that a restart finds a complete state after a
-//! crash at any moment.
+//! crash at any time.
 
 use raft::state_machine::RestoreError;
 use shard::group::manifest::chapter_name;

@@ -28,7 +28,7 @@ const LET_GO: u8 = 4;
 /// The slow read that returns the number of payloads at its beginning, padded to the number of
 /// bytes in its payload.
 pub(crate) const SCAN: u8 = 5;
-/// The operation that marks its entry for a backup. With a payload, it also asks for a snapshot.
+/// The operation whose entry is a backup barrier. With a payload, it also requests a snapshot.
 pub(crate) const MARK: u8 = 6;
 
 thread_local! {

@@ -226,7 +226,7 @@ fn of_stores(answers: &[Answered]) -> Option<Finding> {
     ))
 }
 
-/// Reports a node whose store has the right identity, but does not get the leader's moments.
+/// Reports a node whose store has the right identity, but does not get the leader's restore points.
 fn of_copied_store(answers: &[Answered]) -> Option<Finding> {
     let mut pages = answers.iter().flat_map(|(_, answer)| answer).flatten();
     let page = pages.find(|page| {
@@ -266,8 +266,8 @@ fn of_connections(answers: &[Answered], pages: &[Page]) -> Option<Finding> {
     Some(found.lasting([(page, apart.disconnected_ns)]))
 }
 
-/// Reports a node that lacks many committed entries. The nodes answer at different moments, so a
-/// lag counts only while the node itself reports that it is not ready or knows no leader.
+/// Reports a node that lacks many committed entries. The nodes answer at different times, so a lag
+/// counts only while the node itself reports that it is not ready or knows no leader.
 fn of_lag(commits: &BTreeMap<u64, u64>, pages: &[Page]) -> Option<Finding> {
     let is_ready = pages
         .iter()

@@ -15,7 +15,7 @@ use std::{mem, ptr};
 use addr2line::{Loader, demangle_auto};
 
 const PROGRAM: &str = "/proc/self/exe";
-/// The place of the entry point's address in the header of a 64-bit ELF file.
+/// The offset of the entry point's address in the header of a 64-bit ELF file.
 const ENTRY_OFFSET: u64 = 24;
 
 /// The names of the running program, which take memory in proportion to its debug information.
@@ -26,7 +26,7 @@ pub(super) struct Symbols {
     program_start: Option<usize>,
 }
 
-/// A place in a loaded file, as the dynamic loader knows it.
+/// An address in a loaded file, as the dynamic loader knows it.
 struct Loaded {
     start: usize,
     /// The exported function that has the address, or else the file's name in brackets.

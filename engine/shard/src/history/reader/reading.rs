@@ -1,4 +1,4 @@
-//! The state of one read of a group's history: the reply so far, and the source of the next entry.
+//! The state of one read of the archived log: the reply so far, and the source of the next entry.
 
 use crate::group::entry::{EntryHead, HEAD_BYTES};
 use crate::group::group_files::Lent;

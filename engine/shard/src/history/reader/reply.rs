@@ -1,4 +1,4 @@
-//! Sends the reply or the refusal that ends a read of a group's history.
+//! Sends the reply or the refusal that ends a read of a group's archived log.
 
 use raft::ids::Time;
 use zerocopy::IntoBytes;

@@ -222,7 +222,7 @@ impl<M: StateMachine> Incomplete<M> {
 }
 
 /// Moves the unused files of a group whose loss was accepted out of the archive. The group's new
-/// history would overwrite them, and a later start could mistake them for its own.
+/// timeline would overwrite them, and a later start could mistake them for its own.
 fn set_aside_strays(files: &mut GroupFiles, archive: &mut dyn Archive) -> Result<(), OpenError> {
     let mut strays = std::mem::take(&mut files.strays).into_keys();
     Ok(strays.try_for_each(|name| archive.set_aside_now(name))?)

@@ -17,9 +17,10 @@ impl<M: StateMachine> Recovering<M> {
         self.losses.first()
     }
 
-    /// Compares the replayed log with the group's mark, which is kept beside the log, to determine
-    /// what was lost. The mark covers every vote and acknowledgement that this replica sent, so it
-    /// settles what the damaged log leaves open. `lacks_end` says that the end of the log is lost.
+    /// Compares the replayed log with the group's watermark, which is kept beside the log, to
+    /// determine what was lost. The watermark covers every vote and acknowledgement that this
+    /// replica sent, so it settles what the damaged log leaves open. `lacks_end` says that the end
+    /// of the log is lost.
     pub fn compare(&mut self, mark: Option<&GroupMark>, lacks_end: bool) {
         if is_planted(Mutant::EndNotMissed) {
             return;
@@ -35,8 +36,8 @@ impl<M: StateMachine> Recovering<M> {
                 && !self.is_ambiguous
                 && !self.is_adrift
             {
-                // Without a usable mark, the entries after a loss still show where the log ended,
-                // unless something was written since the loss was found.
+                // Without a usable watermark, the entries after a loss still show where the log
+                // ended, unless something was written since the loss was found.
                 self.lost_end = self.shown_end;
             }
             return;
@@ -50,8 +51,8 @@ impl<M: StateMachine> Recovering<M> {
             self.hard_state.state = state;
             self.is_restated = true;
         }
-        // The log's base may be newer than the mark's, if the replica has since taken a snapshot
-        // itself.
+        // The log's base may be newer than the watermark's, if the replica has since taken a
+        // snapshot itself.
         let base = self.hard_state.base.map_or(0, |base| base.last.index.0);
         if mark.base > base {
             // The hard state that recorded a snapshot from a peer is missing from the log.

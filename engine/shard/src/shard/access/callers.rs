@@ -1,4 +1,4 @@
-//! Writes the name of its caller into a request, if the group's state machine asks for that.
+//! Writes the name of its caller into a request, if the group's state machine requires that.
 //!
 //! - The holder of a certificate is named by it, and cannot claim another name.
 //! - A node may send a request for somebody else, whose name then follows the request's head. Without
@@ -14,8 +14,8 @@ use crate::limits::PAYLOAD_BYTES_MAX;
 use crate::shard::shared::SharedState;
 use crate::shard::sites::residency;
 
-/// Rewrites a request so that it names its caller, if it must. Only a group with rules asks for that,
-/// so this is also where a node at a forbidden place turns the request away.
+/// Rewrites a request so that it names its caller, if it must. Only a group with rules requires
+/// that, so this is also where a node at a forbidden site turns the request away.
 #[inline]
 pub(crate) fn name_caller(
     shared: &SharedState<impl StateMachine>,

@@ -3,8 +3,8 @@
 //! The transport has already checked that the holder's role may send the operation. This module
 //! deals with what the permitted operations could do beyond their purpose.
 //!
-//! - The state machine replaces what a request claims about its sender, such as the origin of its
-//!   session or a timestamp that it has seen ([`StateMachine::confine`]).
+//! - The state machine replaces what a request claims about its sender, such as the client identity
+//!   of its session or a timestamp that it has seen ([`StateMachine::confine`]).
 //! - A request gets "busy" while it needs a time that its sender may not reach yet.
 //! - An auditor's write is refused unless the state machine has made it harmless in that way.
 //! - An auditor gets a session that no group stores, because reads can safely be repeated.

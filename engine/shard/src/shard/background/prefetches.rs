@@ -1,5 +1,5 @@
-//! Runs the recalls of old history in a turn, and wakes the recalls and the reads
-//! that wait for pages.
+//! Prefetches rows of old history in a turn, and wakes the prefetches and the reads that wait for
+//! pages.
 
 use net::transport::Transport;
 use raft::ids::Time;
@@ -15,7 +15,7 @@ use crate::shard::shared::SharedState;
 use crate::turn::prefetch;
 
 impl Background {
-    /// Runs the recall stage of the groups that have proposed all their other writes.
+    /// Runs the prefetch stage of the groups that have proposed all their other writes.
     #[inline]
     pub(crate) fn recall(
         &mut self,
@@ -48,7 +48,7 @@ impl Background {
         wants
     }
 
-    /// Carries out the state machines' orders, and lets whatever has waited for them continue.
+    /// Carries out the state machines' commands, and lets whatever has waited for them continue.
     pub(super) fn tend_old_history(
         &mut self,
         context: &mut Context<'_, impl Interfaces>,

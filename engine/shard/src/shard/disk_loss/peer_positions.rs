@@ -5,8 +5,8 @@
 //! it checks whether its log is complete:
 //!
 //! ```text
-//! the marks beside the log prove it      -> complete
-//! otherwise, the peers are asked:
+//! the watermarks beside the log prove it -> complete
+//! otherwise, the peers are queried:
 //!     no peer remembers a longer log     -> complete
 //!     some peer remembers a longer log   -> incomplete
 //! ```
@@ -18,11 +18,11 @@
 //! - A peer whose own disk is newer than the cluster cannot distinguish a first log from the
 //!   replacement of a lost one, so it abstains. If too few peers remain, the log counts as
 //!   incomplete.
-//! - A copied log and its marks may be outdated even if they match each other. If the peers with
-//!   original logs form the quorums, the copy recovers from them. Otherwise all members must reply
-//!   and compare their logs.
-//! - Nodes send each other their log positions a few times a second, and record them in the marks
-//!   beside the log.
+//! - A copied log and its watermarks may be outdated even if they match each other. If the peers
+//!   with original logs form the quorums, the copy recovers from them. Otherwise all members must
+//!   reply and compare their logs.
+//! - Nodes send each other their log positions a few times a second, and record them in the
+//!   watermarks beside the log.
 
 mod found_log;
 mod settling;
@@ -71,16 +71,17 @@ struct PeerPosition {
     said: Option<PeerMark>,
     /// True once the peer has replied with the position that it remembers of this node's log.
     has_answered: bool,
-    /// True if the peer's reply said that its own log is not a possibly outdated copy.
+    /// True if the peer's reply stated that its own log is not a possibly outdated copy.
     is_original: bool,
     /// True if the peer's reply proves nothing, because the peer's disk is newer than the cluster.
     abstains: bool,
-    /// True if the peer's last report said that it does not know yet whether its own log is
+    /// True if the peer's last report stated that it does not know yet whether its own log is
     /// complete.
     doubts: bool,
-    /// True if the peer's last report said that it lacks old history.
+    /// True if the peer's last report stated that it lacks old history.
     lacks_history: bool,
-    /// True if the last report that this node sent to the peer said that this node lacks old history.
+    /// True if the last report that this node sent to the peer stated that this node lacks old
+    /// history.
     told_lacking: bool,
     /// The id that all requests to this peer share, or 0 before the first one. They share it
     /// because a reply may take longer than the interval between requests.
@@ -113,7 +114,7 @@ pub(crate) struct PeerPositions {
     found: FoundLog,
     peers: Vec<PeerPosition>,
     /// True once the replicas of all groups that this node has joined are known to be complete, and
-    /// the marks were updated to record that.
+    /// the watermarks were updated to record that.
     is_adopted: bool,
     /// True from one reporting interval after `is_adopted` on, when the updated marks are durable.
     is_sure: bool,
@@ -164,8 +165,8 @@ impl PeerPositions {
         }
     }
 
-    /// Returns whether the marks beside the log fail to prove that the log contains everything that
-    /// this node acknowledged.
+    /// Returns whether the watermarks beside the log fail to prove that the log contains everything
+    /// that this node acknowledged.
     pub(crate) fn doubts(&self) -> bool {
         self.trust != Trust::Proven && !is_planted(Mutant::NobodyAsked)
     }
@@ -253,8 +254,9 @@ impl PeerPositions {
         Some(Outgoing::bare(Kind::PART, &answer.encode()))
     }
 
-    /// Returns whether this node's disk is newer than the cluster, and records that in the marks.
-    /// That is the case if the node lost its votes before its log was ever known to be complete.
+    /// Returns whether this node's disk is newer than the cluster, and records that in the
+    /// watermarks. That is the case if the node lost its votes before its log was ever known to be
+    /// complete.
     pub(crate) fn note_youth(
         &mut self,
         shared: &SharedState<impl StateMachine>,
@@ -275,8 +277,8 @@ impl PeerPositions {
         own.said.is_some()
     }
 
-    /// Rewrites the marks of the peers that are not in the layout, because their indexes in the
-    /// marks may have changed with the restart.
+    /// Rewrites the watermarks of the peers that are not in the layout, because their indexes in
+    /// the watermarks may have changed with the restart.
     pub(super) fn mark_later_peers(&self, setup: &Setup, wal: &mut dyn DynWal) {
         let peers = self.peers.iter().enumerate();
         for (place, peer) in peers.skip(setup.nodes.len()) {
@@ -369,8 +371,8 @@ impl PeerPositions {
         }
         self.next_at = now.plus(TOLD_EVERY_NS);
         if !self.is_sure {
-            // Wait one interval before claiming a complete log, so that the marks that record it
-            // are durable.
+            // Wait one interval before claiming a complete log, so that the watermarks that record
+            // it are durable.
             self.is_sure = self.is_adopted;
             self.is_adopted = self.settle_replicas(&mut shared.groups, &mut shared.turn, now);
             if self.is_adopted {

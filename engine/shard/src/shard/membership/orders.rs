@@ -1,16 +1,15 @@
-//! Handles requests about the cluster itself, which list its nodes or order a change of its
-//! membership.
+//! Handles requests about the cluster itself, which list its nodes or change its membership.
 //!
 //! These requests are addressed to the pseudo-group [`CORE`], and are answered immediately with
-//! JSON. An *order* gives the groups a numbered target configuration.
+//! JSON. A membership change ([`ORDER`]) gives the groups a numbered target configuration.
 //!
 //! | operation | body | reply |
 //! |---|---|---|
 //! | [`NODES`] | none | [`Nodes`] |
 //! | [`ORDER`] | none, or a u64 and a target for the groups below that number | [`Progress`] |
 //!
-//! An order reaches only the groups that this core leads, and may be lost if their leader changes.
-//! So the client repeats it until [`Progress`] shows that it has taken effect.
+//! A membership change reaches only the groups that this core leads, and may be lost if their
+//! leader changes. So the client repeats it until [`Progress`] shows that it has taken effect.
 
 use std::net::SocketAddr;
 
@@ -89,7 +88,7 @@ pub struct Progress {
     /// The nodes that must catch up before the groups that this core leads can take their next
     /// step, each with the number of entries that it lacks.
     pub waits_for: Vec<(u32, u64)>,
-    /// True while the core is still backfilling history from its peers.
+    /// True while the core is still backfilling the archived log from its peers.
     pub lacks_history: bool,
     /// The reason why the target configuration was refused, if it was.
     pub refused: Option<String>,
@@ -117,7 +116,7 @@ pub enum OrderError {
     /// The target's format level is too low for membership changes, or too high for this version.
     #[error("the format level must be between {LEVEL_OF_MEMBERS} and {LEVEL}, but is {0}")]
     Level(u8),
-    /// The rules forbid the place of the node with this id.
+    /// The rules forbid the site of the node with this id.
     #[error(
         "the rules forbid the site or the address of node {0}, or demand keys that it lacks; check its `location` and `--keys`"
     )]

@@ -1,12 +1,14 @@
-//! The claims by which gateways agree on which of them executes a read that reaches several.
+//! The read leases, called claims in the public names, by which gateways agree on which of them
+//! executes a read that reaches several.
 //!
-//! A gateway asks the leader of group 0 for the claim before it begins. While the read lasts, the
-//! gateway renews the claim at all nodes, so that the next leader knows it too.
+//! A gateway requests the lease from the leader of group 0 before it begins. While the read lasts,
+//! the gateway renews the lease at all nodes, so that the next leader knows it too.
 //!
-//! - A claim ends when it is released, when its gateway's connection closes, or when it has not
+//! - A lease ends when it is released, when its gateway's connection closes, or when it has not
 //!   been renewed for [`CLAIM_NS`].
-//! - Claims are not replicated. A lost claim costs a second execution, and never a wrong answer.
-//! - A claim names the origin of its client, so a client that uses another's id suppresses nothing.
+//! - Leases are not replicated. A lost lease costs a second execution, and never a wrong answer.
+//! - A lease names the identity of its client, so a client that uses another's id suppresses
+//!   nothing.
 
 use std::collections::BTreeMap;
 
@@ -14,27 +16,27 @@ use net::request::{RequestHead, Status};
 use net::transport::ConnectionId;
 use raft::ids::Time;
 
-/// The time for which a claim lasts without being renewed, in nanoseconds.
+/// The time for which a lease lasts without being renewed, in nanoseconds.
 pub const CLAIM_NS: u64 = 2_000_000_000;
-/// The body of the answer if another gateway has the claim. Otherwise it is empty.
+/// The body of the answer if another gateway has the lease. Otherwise it is empty.
 pub const TAKEN: &[u8] = &[1];
-/// The maximum number of claims on a core. Further ones are granted, but not remembered.
+/// The maximum number of leases on a core. Further ones are granted, but not remembered.
 const CLAIMS_MAX: usize = 4096;
 
-/// The action that a gateway requests for the claim on the client and number in a request's head.
+/// The action that a gateway requests for the lease on the client and number in a request's head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Action {
-    /// Take the claim, unless another gateway has it. Only the leader of group 0 decides this.
+    /// Take the lease, unless another gateway has it. Only the leader of group 0 decides this.
     Take = 1,
-    /// Renew a claim that was granted.
+    /// Renew a lease that was granted.
     Renew = 2,
-    /// Give the claim up.
+    /// Give the lease up.
     Release = 3,
 }
 
 impl Action {
-    /// Returns the body of the request, for a client that has connected from this origin.
+    /// Returns the body of the request, for a client that has connected from this client identity.
     #[must_use]
     pub fn body(self, origin: u32) -> Vec<u8> {
         [&[self as u8][..], &origin.to_le_bytes()].concat()
@@ -55,10 +57,10 @@ struct Claim {
     until: Time,
 }
 
-/// The claims that one core knows.
+/// The read leases that one core knows.
 #[derive(Debug, Default)]
 pub struct Claims {
-    /// The claim on the newest request of each client id and origin.
+    /// The lease on the newest request of each client id and client identity.
     all: BTreeMap<(u128, u32), Claim>,
 }
 
@@ -105,7 +107,7 @@ impl Claims {
         Ok(&[])
     }
 
-    /// Ends the claims of a connection that was closed.
+    /// Ends the leases of a connection that was closed.
     pub(crate) fn closed(&mut self, connection: ConnectionId) {
         self.all.retain(|_, claim| claim.gateway != connection);
     }

@@ -38,7 +38,7 @@ const CROWDED_NS_MAX: u64 = 4_000_000_000;
 pub(super) struct Share {
     written: u64,
     writing_until: Time,
-    /// The time at which the reads asked for the next turn to follow at once.
+    /// The time at which the reads requested that the next turn follow at once.
     asked_at: Option<Time>,
     crowded_until: Time,
     /// The time before which the reads get no slice.

@@ -270,7 +270,7 @@ impl Reads {
         self.stuck = 0;
     }
 
-    /// Ends the reads and the claims of a connection that was closed.
+    /// Ends the reads and the read leases of a connection that was closed.
     pub(crate) fn closed(&mut self, connection: ConnectionId) {
         self.claims.closed(connection);
         for kind in 0..KINDS {

@@ -2,7 +2,8 @@
 //!
 //! - No entry, snapshot or file is sent or relayed to such a node, however it came to be there.
 //! - Receiving is never refused, so that a node with outdated rules can learn the new ones.
-//! - A node that finds itself at a forbidden place hands its groups over, and takes no writes for them.
+//! - A node that finds itself at a forbidden site hands its groups over, and takes no writes for
+//!   them.
 
 use std::net::IpAddr;
 
@@ -37,7 +38,7 @@ const ADD_SITES: &str = "bring back the nodes of another site, or add one there 
     each node's `location` names its site";
 
 impl Sites {
-    /// Forgets what a peer has told on an earlier connection, because it may have moved since.
+    /// Forgets what a peer has reported on an earlier connection, because it may have moved since.
     pub(crate) fn locate_peer(
         &mut self,
         cluster: &mut Cluster,
@@ -56,7 +57,7 @@ impl Sites {
             .extend(address.map(|address| (node, address)));
     }
 
-    /// Records the site that a peer has told. Returns false if the frame is malformed.
+    /// Records the site that a peer has reported. Returns false if the frame is malformed.
     pub(crate) fn heard_site(
         &mut self,
         shared: &mut SharedState<impl StateMachine>,
@@ -114,7 +115,8 @@ impl Sites {
         }
     }
 
-    /// Tells new peers this node's site, and acts on changes of the residency. Call it at every heartbeat.
+    /// Sends this node's site to new peers, and acts on changes of the residency. Call it at every
+    /// heartbeat.
     pub(crate) fn tend(
         &mut self,
         shared: &mut SharedState<impl StateMachine>,
@@ -122,7 +124,8 @@ impl Sites {
         now: Time,
     ) {
         let mut replicas = shared.groups.replicas.iter();
-        // Only rules ask where a node is, but a node with a new disk does not know whether there are any.
+        // Only rules depend on a node's site, but a node with a new disk does not know whether
+        // there are any.
         if !shared.cluster.placements.own.site.is_empty()
             || replicas.any(|one| one.machine.residency().is_some())
         {
@@ -251,7 +254,7 @@ pub(super) fn is_outside<M: StateMachine>(shared: &SharedState<M>, replica: &Rep
     })
 }
 
-/// Returns a live voter at a permitted place, if this node leads the group and there is one.
+/// Returns a live voter at a permitted site, if this node leads the group and there is one.
 fn permitted_successor<M: StateMachine>(
     shared: &SharedState<M>,
     replica: &Replica<M>,
@@ -282,8 +285,8 @@ pub(crate) fn is_handing_over(shared: &SharedState<impl StateMachine>, slot: usi
         && voters.any(|peer| may_be_permitted(peer.node))
 }
 
-/// Returns whether this node hears fewer sites than a rule demands copies at. As a leader, it could not
-/// answer the payments that the rule matches.
+/// Returns whether this node reaches fewer sites than the number at which a rule demands copies. As
+/// a leader, it could not answer the payments that the rule matches.
 pub(crate) fn lacks_sites(shared: &SharedState<impl StateMachine>) -> bool {
     let (own, known) = (shared.setup.node, &shared.cluster.placements);
     if known.own.site.is_empty() {

@@ -26,8 +26,9 @@ pub(crate) fn lose_leader(shared: &mut SharedState<impl StateMachine>, node: Nod
 /// Sets this node's rank in a group that another node leads. Call it before the group's election timer
 /// is set.
 ///
-/// The followers exchange their places in the order of preference. Those that are fit to lead come first,
-/// and among them those at another site than the leader's, which may be failing as a whole.
+/// The followers exchange their positions in the order of preference. Those that are fit to lead
+/// come first, and among them those at another site than the leader's, which may be failing as a
+/// whole.
 pub(crate) fn rank_as_successor(shared: &mut SharedState<impl StateMachine>, slot: usize) {
     let (own, replica) = (shared.setup.node, &shared.groups.replicas[slot]);
     let Some(leader) = replica.raft.leader().filter(|leader| *leader != own) else {

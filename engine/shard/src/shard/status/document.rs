@@ -50,7 +50,7 @@ pub struct StatusDocument<Trouble, Store> {
     /// object store.
     #[serde(default)]
     pub sealed: SealedTotals,
-    /// The places of the history of this core's groups, and the work of its readers.
+    /// The storage locations of the history of this core's groups, and the work of its readers.
     #[serde(default)]
     pub history: Places,
     pub peers: Vec<PeerStatus>,

@@ -15,8 +15,8 @@ use crate::limits;
 use crate::operations::ORDER;
 use crate::turn::Turn;
 
-/// A size in bytes that no valid order reaches. Each node of a target has an address, and far fewer
-/// bytes of anything else.
+/// A size in bytes that no valid membership change reaches. Each node of a target has an address,
+/// and far fewer bytes of anything else.
 const ORDER_BYTES_MAX: usize = 2 * MEMBERS_MAX * 2 * ADDRESS_BYTES_MAX;
 
 /// A request for a report.
@@ -83,7 +83,7 @@ impl ReportQueue {
         true
     }
 
-    /// Queues or refuses a request for a report. Only an order's body means anything.
+    /// Queues or refuses a request for a report. Only a membership change has a meaningful body.
     pub(crate) fn asked_for_report(
         &mut self,
         turn: &mut Turn,

@@ -1,4 +1,5 @@
-//! Decides when a node's log counts as complete, so that the marks beside the log can record that.
+//! Decides when a node's log counts as complete, so that the watermarks beside the log can record
+//! that.
 //!
 //! No leader repairs the replica of a group that this node has not joined. Such a replica records
 //! its uncertainty as lost votes, so that it does not put the other replicas in doubt again at
