@@ -58,8 +58,8 @@ pub enum Mutant {
     LostEndUnwritten,
     /// A replica becomes leader before the entries that it fetched for a repair are durable.
     RepairNotStored,
-    /// A node that cannot prove its log complete votes without querying its peers how much of the
-    /// log they have seen.
+    /// A node that cannot prove its log complete votes without checking with its peers how much of
+    /// the log they have seen.
     NobodyAsked,
     /// A node writes its own time into entries, regardless of the others' clocks.
     OwnClockBelieved,

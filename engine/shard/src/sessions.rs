@@ -255,7 +255,7 @@ impl<M: StateMachine> Sessions<M> {
     }
 
     /// Returns a session's request with the sender's true client identity in it, or `None` if the
-    /// request has that client identity or needs none.
+    /// request has that identity or needs none.
     fn with_origin(&self, origin: u32, operation: u8, payload: &[u8]) -> Option<(u8, Vec<u8>)> {
         if operation == REGISTER {
             let is_valid = self.admit(operation, payload).is_ok();

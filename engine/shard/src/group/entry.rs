@@ -4,7 +4,7 @@
 //!
 //! ```text
 //!  0  u64  commit     the leader's commit index when it proposed the entry
-//!  8  u64  time       the leader's wall clock at that time, ns since the Unix epoch
+//!  8  u64  time       the leader's wall clock at the proposal, ns since the Unix epoch
 //! 16  u128 client     the client's id
 //! 32  u64  number     the number that the client gave the request
 //! 40  u8   operation  the state machine's operation

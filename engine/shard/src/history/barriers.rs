@@ -2,7 +2,7 @@
 //! seconds old.
 //!
 //! - Only the leader seals for a barrier. Followers wait for its receipts.
-//! - Receipts are no barriers, so an idle group seals nothing.
+//! - Receipts are not barriers, so an idle group seals nothing.
 //! - While a file waits for the store, later entries stay in the log. They are sealed together
 //!   afterwards, so an outage leaves no pile of small files.
 
@@ -36,7 +36,7 @@ impl Offloading {
 }
 
 impl Histories {
-    /// Requests the sealing and the stored snapshot that a group's newest barrier requests.
+    /// Schedules the sealing and the stored snapshot that a group's newest barrier demands.
     pub(crate) fn follow_mark<I: Interfaces>(&mut self, context: &mut Context<'_, I>, slot: u32) {
         let (replica, offloading) = (&mut context.groups[slot], &mut self.offloading);
         let (Some(history), Some(led)) = (self.sealing.history, offloading.led.get_mut(&slot))

@@ -62,7 +62,7 @@ impl Reads {
         self.reading.is_empty()
     }
 
-    /// Drops the reads of the archived log of a connection that was closed.
+    /// Drops the reads of a connection that was closed.
     pub(crate) fn closed(&mut self, connection: ConnectionId) {
         self.reading
             .retain(|reading| reading.connection != connection);

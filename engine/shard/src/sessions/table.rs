@@ -6,11 +6,11 @@
 //! - A *floor* is the highest session number that was evicted. A session at or below the floor that
 //!   is not in the table counts as evicted, and is refused.
 //! - Groups other than 0 keep a floor for each client identity, so that a flood of sessions from
-//!   one client identity does not get another client identity's first request refused. The number
-//!   of floors is limited, and the client identities with the lowest floors share a common one.
+//!   one identity does not get another's first request refused. The number of floors is limited,
+//!   and the identities with the lowest floors share a common one.
 //! - A request that names no client identity is checked against the highest floor.
 //! - A new session evicts one from the client identity with the most sessions, so that a flood from
-//!   one client identity does not affect the others.
+//!   one identity does not affect the others.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -51,7 +51,7 @@ pub(crate) struct Entry {
     pub(crate) session: u32,
     /// The number of the session's last executed request.
     pub(crate) request: u32,
-    /// The client identity that the gateway reported for the client, or 0 if there is none.
+    /// The identity that the gateway reported for the client, or 0 if there is none.
     pub(crate) origin: u32,
     /// The log index of the session's last request, including retries and keep-alives. It
     /// determines the order of eviction.
@@ -122,7 +122,7 @@ impl Table {
         Some([entry.session, entry.request, entry.origin])
     }
 
-    /// Registers a session for a client of this client identity. `index` is the log index of the
+    /// Registers a session for a client with this identity. `index` is the log index of the
     /// registration.
     pub fn register(&mut self, client: u128, origin: u32, index: u64) -> Found<'_> {
         if !self.registers || client == 0 {

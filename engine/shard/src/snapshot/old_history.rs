@@ -204,7 +204,6 @@ impl OldHistories {
             .led
             .get(&slot)
             .filter(|led| leads(led.term) && led.has_passed());
-
         conditions.now = now.0;
         conditions.peers = context.cluster.peers.connected().count();
         conditions.has_store = offloading.takes_orders();

@@ -148,7 +148,7 @@ impl Snapshots {
         }
     }
 
-    /// Pins the snapshots that barriers have requested, and requests those that do not exist yet.
+    /// Pins the snapshots that barriers have demanded, and requests those that do not exist yet.
     fn begin_states<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,

@@ -12,8 +12,7 @@ use net::transport::{ConnectionId, Outgoing, SendError, Transport};
 use raft::ids::{GroupId, Index, NodeId, Term, Time};
 use rustc_hash::FxHashMap;
 
-use crate::group::replica::Replica;
-use crate::group::replica::{Asked, Stamps};
+use crate::group::replica::{Asked, Replica, Stamps};
 use crate::metrics::slow::Answered;
 use crate::metrics::stopwatch::{Stage, Stopwatch};
 use crate::turn::unsent::Unsent;

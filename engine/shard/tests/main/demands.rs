@@ -55,7 +55,6 @@ fn a_write_waits_for_its_copy_and_others_do_not() {
     for durability in [Durability::CopyOn(3), Durability::Copies(3)] {
         let mut world = settled();
         let group = Demand::Durable(durability).encode(0);
-
         world.disks[2].set_latency_ns(SECOND / 4, SECOND / 4);
         let asked = [group, 0].map(|group| world.ask(1, group, ADD, b"y", false));
         world.run_for(SECOND / 5);

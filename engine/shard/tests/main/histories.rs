@@ -183,7 +183,6 @@ fn a_store_that_does_not_answer_holds_nobody_up_and_reads_are_bounded() {
         .map(|_| world.ask(1, 0, ENTRIES, &body, true))
         .collect();
     world.run_for(SECOND);
-
     let count = |world: &World, status| {
         let has_status = |id: &&u64| world.status(**id) == Some(status);
         asked.iter().filter(has_status).count()

@@ -50,7 +50,6 @@ fn a_late_node_gets_its_leaders_soon_evenly_and_not_all_at_once() {
     world.elect();
     world.start(3);
     let from = world.now();
-
     let mut before = transfers(&world);
     while world.now() < from + 5 * SECOND {
         // In one heartbeat, each of the two other nodes may transfer a hundredth of the groups.

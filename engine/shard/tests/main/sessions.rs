@@ -323,7 +323,6 @@ fn what_is_no_list_of_batches_is_not_admitted() {
 #[test]
 fn a_session_is_found_by_its_client() {
     let mut group = Group::new(true);
-
     assert!(group.session_of(4).is_empty());
     let session = group.register(4);
     group.add(4, session, 9);

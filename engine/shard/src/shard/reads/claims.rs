@@ -36,7 +36,7 @@ pub enum Action {
 }
 
 impl Action {
-    /// Returns the body of the request, for a client that has connected from this client identity.
+    /// Returns the body of the request, for a client with this identity.
     #[must_use]
     pub fn body(self, origin: u32) -> Vec<u8> {
         [&[self as u8][..], &origin.to_le_bytes()].concat()
@@ -60,7 +60,7 @@ struct Claim {
 /// The read leases that one core knows.
 #[derive(Debug, Default)]
 pub struct Claims {
-    /// The lease on the newest request of each client id and client identity.
+    /// The lease on the newest request of each pair of a client's id and identity.
     all: BTreeMap<(u128, u32), Claim>,
 }
 

@@ -327,7 +327,6 @@ impl Snapshots {
         &mut self,
         context: &mut Context<'_, I>,
         name: Name,
-
         now: Time,
     ) {
         context.metrics.maintenance.archive_failures += 1;
