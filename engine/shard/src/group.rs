@@ -11,7 +11,7 @@ pub mod hard_state;
 pub(crate) mod lone_entry;
 pub mod manifest;
 pub mod packing;
-pub(crate) mod recalls;
+pub(crate) mod prefetches;
 pub mod receipt;
 pub(crate) mod refetched;
 pub mod replica;
@@ -35,5 +35,24 @@ pub(crate) struct Groups<M> {
 impl<M> Groups<M> {
     pub(crate) fn replica(&self, group: GroupId) -> Option<&Replica<M>> {
         Some(&self.replicas[*self.slots.get(&group)? as usize])
+    }
+
+    /// Returns the slot of the group with this number, if the core has that group.
+    pub(crate) fn slot_of(&self, group: u64) -> Option<u32> {
+        self.slots.get(&GroupId(group)).copied()
+    }
+}
+
+impl<M> std::ops::Index<u32> for Groups<M> {
+    type Output = Replica<M>;
+
+    fn index(&self, slot: u32) -> &Replica<M> {
+        &self.replicas[slot as usize]
+    }
+}
+
+impl<M> std::ops::IndexMut<u32> for Groups<M> {
+    fn index_mut(&mut self, slot: u32) -> &mut Replica<M> {
+        &mut self.replicas[slot as usize]
     }
 }

@@ -25,7 +25,7 @@ use crate::group::filling::Filling;
 use crate::group::group_files::GroupFiles;
 use crate::group::group_time::GroupTime;
 use crate::group::hard_state::{Base, HardStateRecord};
-use crate::group::recalls::Recalls;
+use crate::group::prefetches::Recalls;
 use crate::group::refetched::Refetched;
 use crate::group::shown_terms::ShownTerms;
 use crate::group::stall::Stall;
@@ -338,7 +338,7 @@ impl<M> Replica<M> {
         (self.raft.knows_lost_end() && first <= last).then_some((first, last))
     }
 
-    /// Writes this replica's term, vote, log position and losses to the marks, which are kept
+    /// Writes this replica's term, vote, log position and losses to the watermarks, which are kept
     /// beside the log so that a restart can detect missing records.
     pub fn mark<D: Device>(&self, slot: u32, wal: &mut Wal<D>) {
         let raft = &self.raft;

@@ -16,7 +16,7 @@ use std::collections::VecDeque;
 use net::request::RequestHead;
 use net::transport::{ConnectionId, Frame};
 use raft::ids::Time;
-use wal::{OwnedRecord, ReadError};
+use wal::ReadError;
 use zerocopy::FromBytes;
 
 use self::reading::{Reading, Source};
@@ -25,17 +25,18 @@ use crate::group::sealed_segments::SealedSegments;
 use crate::history::Histories;
 use crate::history::answer::{AnswerHead, Cursor};
 use crate::history::offload::{LookupOutcome, LookupResult};
+use crate::io::LogRead;
 use crate::limits;
 use crate::metrics::counts::HistoryCounts;
 use crate::turn::reply::Status;
 
-/// The bit that marks the token of a log read as belonging to a history read.
+/// The bit that marks the token of a log read as belonging to a read of the archived log.
 const READ_BIT: u64 = 1 << 61;
 /// The number of entries that one log read covers at most, since each may need a separate disk
 /// read.
 const STEP_ENTRIES: u64 = 128;
 
-/// The history reads that are in progress on one shard.
+/// The reads of the archived log that are in progress on one shard.
 #[derive(Default)]
 pub(crate) struct Reads {
     reading: VecDeque<Reading>,
@@ -44,7 +45,7 @@ pub(crate) struct Reads {
     pub(crate) counts: HistoryCounts,
 }
 
-/// The outcome of one step of a history read.
+/// The outcome of one step of a read of the archived log.
 enum ReadStep {
     /// The read can continue immediately.
     Goes,
@@ -61,19 +62,15 @@ impl Reads {
         self.reading.is_empty()
     }
 
-    /// Drops the history reads of a connection that was closed.
+    /// Drops the reads of a connection that was closed.
     pub(crate) fn closed(&mut self, connection: ConnectionId) {
         self.reading
             .retain(|reading| reading.connection != connection);
     }
 
-    /// Handles the result of a log read if it belongs to a history read, and otherwise returns it
-    /// to the caller.
-    pub(crate) fn have_read(
-        &mut self,
-        token: u64,
-        read: Result<Vec<OwnedRecord>, ReadError>,
-    ) -> Option<(u64, Result<Vec<OwnedRecord>, ReadError>)> {
+    /// Handles the result of a log read if it belongs to a read of the archived log, and otherwise
+    /// returns it to the caller.
+    pub(crate) fn have_read(&mut self, token: u64, read: LogRead) -> Option<(u64, LogRead)> {
         if token & READ_BIT == 0 {
             return Some((token, read));
         }
@@ -89,14 +86,8 @@ impl Reads {
                         break;
                     }
                     self.counts.history_from_log += 1;
-                    let (index, term) = (record.index, record.term);
-                    reading.give(
-                        index,
-                        term,
-                        &record.head,
-                        record.payload_crc,
-                        &record.payload,
-                    );
+                    let (index, term, crc) = (record.index, record.term, record.payload_crc);
+                    reading.give(index, term, &record.head, crc, &record.payload);
                 }
             }
             Err(ReadError::Damaged { .. }) => reading.is_damaged = true,
@@ -117,7 +108,7 @@ fn kept_after(sealed: &SealedSegments, log: Option<(u64, u64)>, index: u64) -> O
 }
 
 impl Histories {
-    /// Validates a client's request for a group's history, and queues or refuses it.
+    /// Validates a client's request to read a group's archived log, and queues or refuses it.
     pub(crate) fn asked_for_entries<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -127,7 +118,7 @@ impl Histories {
         slot: u32,
         now: Time,
     ) {
-        let replica = &context.groups.replicas[slot as usize];
+        let replica = &context.groups[slot];
         let leader = replica.raft.leader();
         let from = Cursor::read_from_bytes(&frame.bulk).ok();
         let from = from.filter(|from| from.index.get() > 0);
@@ -144,10 +135,8 @@ impl Histories {
         };
         if let Some(status) = refused {
             self.reads.counts.history_refused += 1;
-            context
-                .turn
-                .replies
-                .refuse(connection, head, status, leader);
+            let replies = &mut context.turn.replies;
+            replies.refuse(connection, head, status, leader);
             return;
         }
         let from = from.expect("refused otherwise");
@@ -167,7 +156,7 @@ impl Histories {
         });
     }
 
-    /// Advances all history reads as far as the turn's budget allows.
+    /// Advances all reads of the archived log as far as the turn's budget allows.
     pub(crate) fn remember<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -225,7 +214,8 @@ impl Histories {
         wants
     }
 
-    /// Passes finished lookups in the object store to the history reads that wait for them.
+    /// Passes finished lookups in the object store to the reads of the archived log that wait for
+    /// them.
     fn arrived<I: Interfaces>(&mut self, context: &mut Context<'_, I>) {
         let mut lookup_results = std::mem::take(&mut self.reads.lookup_results);
         if let Some(store_client) = self.offloading.store_client() {
@@ -237,7 +227,7 @@ impl Histories {
                 continue;
             };
             reading.source = Source::Look;
-            let group = context.groups.replicas[reading.slot as usize].group.0;
+            let group = context.groups[reading.slot].group.0;
             match found {
                 LookupOutcome::File(contents) => {
                     // If the file is invalid, the read is repeated until it times out.
@@ -249,7 +239,7 @@ impl Histories {
                 LookupOutcome::Nowhere(next) => {
                     self.reads.counts.history_gaps += 1;
                     let log = context.io.wal.entries(group);
-                    let sealed = &context.groups.replicas[reading.slot as usize].files.sealed;
+                    let sealed = &context.groups[reading.slot].files.sealed;
                     let kept = kept_after(sealed, log, reading.next).into_iter();
                     let next = kept.chain(next).min();
                     // Do not skip beyond the last applied entry.
@@ -274,7 +264,7 @@ impl Histories {
         if reading.is_full() || reading.next > reading.last {
             return ReadStep::Answer;
         }
-        let group = context.groups.replicas[reading.slot as usize].group.0;
+        let group = context.groups[reading.slot].group.0;
         match &mut reading.source {
             Source::Log(_) | Source::Store(_) => ReadStep::Waits,
             Source::File { walk, is_stored } => {
@@ -318,10 +308,8 @@ impl Histories {
         if in_log && !reading.is_damaged {
             self.reads.next_token += 1;
             let token = READ_BIT | self.reads.next_token;
-            let (last, bytes) = (
-                reading.last.min(next + STEP_ENTRIES),
-                limits::CATCH_UP_BYTES,
-            );
+            let last = reading.last.min(next + STEP_ENTRIES);
+            let bytes = limits::CATCH_UP_BYTES;
             return match context.io.wal.read(group, next, last, bytes, token) {
                 Ok(()) => {
                     reading.source = Source::Log(token);
@@ -332,7 +320,7 @@ impl Histories {
                 Err(_) => ReadStep::Refuse,
             };
         }
-        let sealed = &context.groups.replicas[reading.slot as usize].files.sealed;
+        let sealed = &context.groups[reading.slot].files.sealed;
         let file = sealed.files().iter().find(|file| file.holds(next));
         if let Some(file) = file.filter(|_| !reading.is_damaged) {
             let contents = file.contents.clone();

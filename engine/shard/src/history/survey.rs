@@ -1,7 +1,7 @@
 //! The survey, by which a leader makes sure that the stored log is a part of its own.
 //!
 //! A copy of a cluster, or a cluster that lost entries, has the same number and the same indexes as
-//! the one that filled the store. If it uploaded, the store would mix two histories.
+//! the one that filled the store. If it uploaded, the store would mix two timelines.
 //!
 //! - A leader writes nothing to the store until a survey in its term has passed. A failed upload
 //!   calls for another survey, because somebody else may have stored entries.
@@ -13,7 +13,7 @@
 
 use raft::effects::Role;
 use raft::ids::{Index, Term, Time};
-use wal::{OwnedRecord, ReadError};
+use wal::ReadError;
 use zerocopy::IntoBytes;
 
 use crate::context::{Context, Interfaces};
@@ -21,15 +21,13 @@ use crate::group::replica::Replica;
 use crate::history::Histories;
 use crate::history::offload::Offloading;
 use crate::history::orders::{Fingerprint, Mismatch, Order, StoredLog};
+use crate::io::LogRead;
 use crate::limits;
 
 /// The bit that marks the token of a log read as belonging to a survey.
 const READ_BIT: u64 = 1 << 58;
-/// The pause before a store with another history is surveyed again, in nanoseconds.
+/// The pause before a store with another timeline is surveyed again, in nanoseconds.
 const REFUSED_RETRY_NS: u64 = 20_000_000_000;
-
-/// The result of a log read.
-type Read = Result<Vec<OwnedRecord>, ReadError>;
 
 /// The progress of a group's survey.
 pub(crate) enum Survey {
@@ -52,9 +50,9 @@ pub(crate) struct Led {
     pub(crate) survey: Survey,
     /// True if the last survey found the stored log longer than the leader's.
     was_beyond: bool,
-    /// The index of the newest mark that the leader has reacted to.
+    /// The index of the newest backup barrier that the leader has reacted to.
     pub(crate) mark: Option<Index>,
-    /// The index of the newest stored state, or 0.
+    /// The index of the newest stored snapshot, or 0.
     pub(crate) newest_state: u64,
     /// The index of a snapshot that waits until the stored log reaches it, or 0.
     pub(crate) waiting_state: u64,
@@ -110,7 +108,7 @@ impl Offloading {
 
     /// Handles the result of a log read if it belongs to a survey, and otherwise returns it to the
     /// caller.
-    pub(crate) fn have_read(&mut self, token: u64, read: Read) -> Option<(u64, Read)> {
+    pub(crate) fn have_read(&mut self, token: u64, read: LogRead) -> Option<(u64, LogRead)> {
         if token & READ_BIT == 0 {
             return Some((token, read));
         }
@@ -136,7 +134,7 @@ impl Histories {
         slot: u32,
         now: Time,
     ) -> bool {
-        let replica = &context.groups.replicas[slot as usize];
+        let replica = &context.groups[slot];
         let may_write = replica.is_sound() && context.cluster.may_upload(&replica.machine);
         if !self.offloading.leads(slot, replica) || !may_write {
             return false;
@@ -174,7 +172,7 @@ impl Histories {
         log: StoredLog,
         now: Time,
     ) -> Survey {
-        let replica = &context.groups.replicas[slot as usize];
+        let replica = &context.groups[slot];
         let Some((index, _)) = log.entry.filter(|_| log.last <= replica.applied.0) else {
             return Survey::Read(log, None);
         };
@@ -214,7 +212,7 @@ impl Histories {
         own: Option<Fingerprint>,
         now: Time,
     ) -> Survey {
-        let replica = &mut context.groups.replicas[slot as usize];
+        let replica = &mut context.groups[slot];
         let (group, mismatch) = (replica.group.0, mismatch(replica, log, own));
         let is_beyond = matches!(mismatch, Some(Mismatch::Beyond { .. }));
         let led = self.offloading.led.get_mut(&slot).expect("it is surveyed");

@@ -1,7 +1,7 @@
 //! Schedules the background work of a turn, such as truncation, serving and fetching files,
 //! snapshots, chapters and sealing.
 
-mod recalls;
+mod prefetches;
 
 use net::transport::Transport;
 use raft::ids::Time;
@@ -110,7 +110,7 @@ impl Background {
         // Chapters get more time as the state that waits for them approaches its memory limit.
         let snapshot_bytes = context.turn.write_queue.snapshot_bytes;
         let slot = self.snapshots.maintenance.first_in_progress();
-        let replica = slot.map(|slot| &context.groups.replicas[slot as usize]);
+        let replica = slot.map(|slot| &context.groups[slot]);
         let (waits, most) = replica.map_or((0, 0), |replica| replica.backlog(snapshot_bytes));
         let quarters = (4 * waits).checked_div(most).unwrap_or(0);
         let hurries = replica.is_some_and(|replica| replica.needs_chapters_soon(snapshot_bytes));
@@ -165,7 +165,7 @@ impl Background {
                     } else if history.sealing.is_making(name) {
                         history.seal_failed(context, now);
                     } else if !snapshots.refetch_failed(context, name, now) {
-                        snapshots.fetch_failed(context, name, error, now);
+                        snapshots.fetch_failed(context, name, now);
                     }
                 }
                 Completion::Removed(_, result) => {

@@ -65,7 +65,7 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
     /// can skip them.
     pub fn take_touched(&mut self, touched: &mut Vec<u32>) {
         for slot in &self.shared.turn.touched {
-            self.shared.groups.replicas[*slot as usize].is_touched = false;
+            self.shared.groups[*slot].is_touched = false;
         }
         touched.append(&mut self.shared.turn.touched);
     }
@@ -73,11 +73,9 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
     /// Plants a deliberate bug in the Raft instance of every group of the core.
     #[cfg(feature = "mutants")]
     pub fn plant(&mut self, mutant: raft::mutants::Mutant) {
-        self.shared
-            .groups
-            .replicas
-            .iter_mut()
-            .for_each(|replica| replica.raft.plant(mutant));
+        for replica in &mut self.shared.groups.replicas {
+            replica.raft.plant(mutant);
+        }
     }
 
     /// Returns the counters of turns, requests and messages since the start.
@@ -104,7 +102,7 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
         self.background.history.sealing.counts
     }
 
-    /// Returns the counters of history reads since the start.
+    /// Returns the counters of reads of the archived log since the start.
     #[must_use]
     pub fn history_counts(&self) -> HistoryCounts {
         self.background.history.reads.counts
@@ -143,10 +141,8 @@ impl<D: Device, T, M: StateMachine> Shard<D, T, M> {
     /// are kept for fetching peers.
     #[must_use]
     pub fn transfers_open(&self) -> (usize, usize) {
-        (
-            self.background.snapshots.fetches.len(),
-            self.background.snapshots.serves.pins(),
-        )
+        let snapshots = &self.background.snapshots;
+        (snapshots.fetches.len(), snapshots.serves.pins())
     }
 
     /// Returns the number of findings of damage in the log, at startup and since.

@@ -6,7 +6,7 @@
 //! - Until a group has a target configuration, the peers are the nodes of the layout, and any
 //!   unlisted nodes while they are connected.
 //! - A removed node stays a peer until it has had time to learn of its removal, and while this node
-//!   may still need history from it.
+//!   may still need to backfill from it.
 
 mod levels;
 pub mod orders;
@@ -34,7 +34,7 @@ use crate::peers::round_trip::election_timeout;
 use crate::setup::Setup;
 use crate::shard::disk_loss::admission;
 use crate::shard::disk_loss::peer_positions::PeerPositions;
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::turn::decide;
 
 /// The maximum number of peers of one core.
@@ -90,7 +90,7 @@ impl Members {
     /// changes. Call it at every heartbeat.
     pub(super) fn tend(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         positions: &mut PeerPositions,
         history: &Histories,
         io: &mut DynIo<'_>,
@@ -116,7 +116,7 @@ impl Members {
     /// Makes the node a peer, unless it already is one or the limit of peers is reached.
     pub(super) fn add_peer(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         positions: &mut PeerPositions,
         node: NodeId,
     ) {
@@ -137,15 +137,12 @@ impl Members {
 
     fn follow_round_trips(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         transport: &mut dyn Transport,
         now: Time,
     ) {
-        let peers = shared
-            .setup
-            .nodes
-            .iter()
-            .filter_map(|node| shared.cluster.peers.get(*node));
+        let nodes = shared.setup.nodes.iter();
+        let peers = nodes.filter_map(|node| shared.cluster.peers.get(*node));
         let timeout = election_timeout(self.timeout, peers.filter_map(Peer::round_trip));
         if timeout == shared.setup.election_timeout {
             return;
@@ -161,7 +158,7 @@ impl Members {
 
     fn follow_configurations(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         positions: &mut PeerPositions,
         history: &Histories,
         io: &mut DynIo<'_>,
@@ -195,7 +192,7 @@ impl Members {
     /// started. Their certificates would otherwise still be accepted.
     fn refuse_retired(
         &mut self,
-        shared: &Shared<impl StateMachine>,
+        shared: &SharedState<impl StateMachine>,
         transport: &mut dyn Transport,
     ) {
         let replicas = &shared.groups.replicas;
@@ -214,7 +211,7 @@ impl Members {
 
     fn meet(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         positions: &mut PeerPositions,
         transport: &mut dyn Transport,
         node: NodeId,
@@ -229,7 +226,7 @@ impl Members {
 
     fn part(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         history: &Histories,
         io: &mut DynIo<'_>,
         node: NodeId,
@@ -302,11 +299,8 @@ fn rank_nodes(setup: &mut Setup, groups: &mut Groups<impl StateMachine>) {
         return;
     };
     let rank = |node: &NodeId| {
-        target
-            .voters
-            .iter()
-            .position(|voter| voter == node)
-            .unwrap_or(usize::MAX)
+        let position = target.voters.iter().position(|voter| voter == node);
+        position.unwrap_or(usize::MAX)
     };
     let nodes = &mut setup.nodes;
     nodes.sort_by_key(|node| (!target.lets_lead(*node), rank(node)));

@@ -1,9 +1,9 @@
-//! Queues the reads of clients, and answers questions about reads in progress.
+//! Queues the reads of clients, and answers queries about reads in progress.
 //!
-//! A client that has waited long for a read cannot tell a slow read from a lost one. So it asks,
-//! with a request to [`PROBE`], instead of sending the read again. A gateway whose client has gone
-//! ends that client's reads with requests to [`CANCEL`]. Gateways that get copies of one read
-//! choose one of them with requests to [`CLAIM`].
+//! A client that has waited long for a read cannot tell a slow read from a lost one. So it sends a
+//! request to [`PROBE`] instead of sending the read again. A gateway whose client has gone ends
+//! that client's reads with requests to [`CANCEL`]. Gateways that get copies of one read choose one
+//! of them with requests to [`CLAIM`].
 
 pub mod claims;
 pub(super) mod demands;
@@ -19,14 +19,14 @@ use raft::state_machine::StateMachine;
 use crate::group::replica::Request;
 use crate::shard::membership::orders::CORE;
 use crate::shard::reads::queues::Reads;
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::turn::Turn;
 
-/// The group number of a request that asks whether a read is in progress; see [`about`].
+/// The group number of a request that queries whether a read is in progress; see [`about`].
 pub const PROBE: u64 = CORE - 1;
 /// The group number of a request that ends a read; see [`about`].
 pub const CANCEL: u64 = CORE - 2;
-/// The group number of a gateway's request about a claim; see [`claims`].
+/// The group number of a gateway's request about a read lease; see [`claims`].
 pub const CLAIM: u64 = CORE - 3;
 /// The body of the reply to [`PROBE`] or [`CANCEL`] if the read was in progress. Otherwise it is empty.
 pub const IN_PROGRESS: &[u8] = &[1];
@@ -50,14 +50,14 @@ impl Reads {
     /// Takes a read that the replica in `slot` is fresh enough to answer.
     pub(super) fn queue(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         transport: &impl Transport,
         slot: u32,
         read: Request,
         now: Time,
     ) {
         let holder = transport.holder(read.connection);
-        let replica = &shared.groups.replicas[slot as usize];
+        let replica = &shared.groups[slot];
         self.push(replica, slot, read, holder, &mut shared.turn.replies, now);
     }
 
@@ -84,7 +84,7 @@ impl Reads {
     /// Answers a request to [`CLAIM`]. With certificates, only nodes may send one.
     pub(super) fn asked_about_claim(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         transport: &impl Transport,
         connection: ConnectionId,
         head: &RequestHead,
@@ -92,7 +92,7 @@ impl Reads {
         now: Time,
     ) {
         let slot = shared.groups.slots.get(&GroupId(0));
-        let leader = slot.and_then(|slot| shared.groups.replicas[*slot as usize].raft.leader());
+        let leader = slot.and_then(|slot| shared.groups[*slot].raft.leader());
         let leads = leader == Some(shared.setup.node);
         let answer = match transport.holder(connection) {
             Some(holder) if !holder.is_node() => Err(Status::UnknownGroup),

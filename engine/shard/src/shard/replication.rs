@@ -14,7 +14,7 @@ use crate::limits;
 use crate::peers::catch_up::{Behind, CatchUp, Waiting};
 use crate::peers::packet;
 use crate::shard::background::Background;
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::shard::sites::{Sites, relay};
 use crate::turn::replicate::{Packed, entry_of, fits, pack_append, pack_message};
 use crate::turn::{apply, decide};
@@ -30,7 +30,7 @@ impl Replication {
     /// messages.
     pub(super) fn send(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         io: &mut Io<impl Device, impl Transport>,
         background: &mut Background,
         sites: &mut Sites,
@@ -72,7 +72,7 @@ impl Replication {
 
     fn send_outbound(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         io: &mut Io<impl Device, impl Transport>,
         sites: &mut Sites,
         now: Time,
@@ -81,13 +81,8 @@ impl Replication {
         outbound.retain(|(to, slot, message)| !sites.withholds(shared, *to, *slot, message, now));
         relay::pack_relayed(shared, &mut outbound, now);
         for (to, slot, message) in outbound.drain(..) {
-            let replica = &shared.groups.replicas[slot as usize];
-            let Some(peer) = shared
-                .cluster
-                .peers
-                .get_mut(to)
-                .filter(|peer| peer.connection.is_some())
-            else {
+            let replica = &shared.groups[slot];
+            let Some(peer) = shared.cluster.peers.connected_mut(to) else {
                 continue;
             };
             if matches!(message.body, Body::AppendReply(_)) && apply::lags(replica) {
@@ -121,14 +116,14 @@ impl Replication {
     /// can be started.
     fn catch_up(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         wal: &mut Wal<impl Device>,
         to: NodeId,
         slot: u32,
         message: Message,
         now: Time,
     ) {
-        let group = shared.groups.replicas[slot as usize].group;
+        let group = shared.groups[slot].group;
         let entries = match &message.body {
             Body::Append(append) => append.entries(),
             _ => None,
@@ -138,13 +133,8 @@ impl Replication {
             return;
         };
         let token = self.catch_up.wait(Waiting { to, slot, message });
-        let read = wal.read(
-            group.0,
-            entries.start().0,
-            entries.end().0,
-            limits::CATCH_UP_BYTES,
-            token,
-        );
+        let (first, last) = (entries.start().0, entries.end().0);
+        let read = wal.read(group.0, first, last, limits::CATCH_UP_BYTES, token);
         if read.is_err()
             && let Some(waiting) = self.catch_up.done(token)
         {
@@ -154,9 +144,9 @@ impl Replication {
 
     /// Notifies the groups whose appends were returned to Raft that they may retry, as far as log
     /// reads are available.
-    pub(super) fn ask_again(&mut self, shared: &mut Shared<impl StateMachine>, now: Time) {
+    pub(super) fn ask_again(&mut self, shared: &mut SharedState<impl StateMachine>, now: Time) {
         for (to, slot) in self.catch_up.may_ask_again() {
-            let replica = &mut shared.groups.replicas[slot as usize];
+            let replica = &mut shared.groups[slot];
             replica.raft.payload_ready(to);
             decide::carry(replica, slot, &mut shared.turn, now);
         }
@@ -165,7 +155,7 @@ impl Replication {
     /// Informs Raft that an append was not sent because its entries could not be read.
     fn give_back(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         to: NodeId,
         slot: u32,
         message: &Message,
@@ -174,7 +164,7 @@ impl Replication {
         let Body::Append(append) = &message.body else {
             return;
         };
-        let replica = &mut shared.groups.replicas[slot as usize];
+        let replica = &mut shared.groups[slot];
         replica.raft.payload_missing(to, append.first());
         self.catch_up.gave_back(to, slot);
         decide::carry(replica, slot, &mut shared.turn, now);
@@ -184,7 +174,7 @@ impl Replication {
     /// remainder, followed by the appends that waited for it.
     fn caught_up(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         sites: &mut Sites,
         waiting: &Waiting,
         behind: Behind,
@@ -202,15 +192,10 @@ impl Replication {
             self.give_back(shared, waiting.to, waiting.slot, &waiting.message, now);
             return;
         };
-        let Some(peer) = shared
-            .cluster
-            .peers
-            .get_mut(waiting.to)
-            .filter(|peer| peer.connection.is_some())
-        else {
+        let Some(peer) = shared.cluster.peers.connected_mut(waiting.to) else {
             return;
         };
-        let replica = &shared.groups.replicas[waiting.slot as usize];
+        let replica = &shared.groups[waiting.slot];
         let (group, term) = (replica.group, waiting.message.term);
         if replica.raft.role() != Role::Leader || replica.raft.term() != term {
             // This node no longer leads in the message's term, and a peer that knows this must not
@@ -223,25 +208,14 @@ impl Replication {
         });
         let Some(last) = last else { return };
         let (front, back) = packet::split(append, last);
-        pack_append(
-            peer,
-            group,
-            &[],
-            &Message {
-                term,
-                body: Body::Append(front),
-            },
-            &entries,
-            now,
-        );
+        let body = Body::Append(front);
+        pack_append(peer, group, &[], &Message { term, body }, &entries, now);
         let rest = (back.count() > 0 && !behind.is_anew).then_some(Message {
             term,
             body: Body::Append(back),
         });
         let next = rest.into_iter().chain(behind.messages);
-        shared
-            .turn
-            .outbound
-            .splice(..0, next.map(|message| (waiting.to, waiting.slot, message)));
+        let next = next.map(|message| (waiting.to, waiting.slot, message));
+        shared.turn.outbound.splice(..0, next);
     }
 }

@@ -1,7 +1,7 @@
-//! Carries out the orders with which state machines manage their old history
+//! Carries out the commands with which state machines manage their old history
 //! ([`raft::old_history`]), through the archive, the store client and the peers.
 //!
-//! - Every order gets one answer, unless its state machine was restored meanwhile.
+//! - Every command gets one answer, unless its state machine was restored meanwhile.
 //! - The files are named like chapters. Each one that is written is retired at once, so that a start
 //!   lists none of them.
 
@@ -23,13 +23,14 @@ use crate::group::replica::Replica;
 use crate::history::offload::Offloading;
 use crate::history::orders::Order;
 use crate::limits;
-use crate::peers::question::kind_number;
-use crate::turn::recall;
+use crate::peers::request_kinds::kind_number;
+use crate::turn::prefetch;
 
 /// The bit that marks the token of an archive read as belonging to old history.
 pub(crate) const READ_BIT: u64 = 1 << 57;
 
-/// The bytes of old history that a node reads back from the store in each period of its chores.
+/// The bytes of old history that a node reads back from the store in each period of the store
+/// maintenance.
 const STORE_SCRUB_BYTES: u64 = 32 << 20;
 
 const _: () = assert!(PEER_READ_BYTES <= limits::FETCH_PIECE_BYTES);
@@ -38,16 +39,16 @@ const _: () = assert!(PEER_READ_BYTES <= limits::FETCH_PIECE_BYTES);
 #[derive(Clone, Copy)]
 struct Asker {
     slot: u32,
-    /// The replica's number of restores when the order was given.
+    /// The replica's number of restores when the command was given.
     restores: u64,
     /// The state machine's own token.
     token: u64,
 }
 
-/// The orders of one shard's state machines that are in progress.
+/// The commands of one shard's state machines that are in progress.
 #[derive(Default)]
 pub(crate) struct OldHistories {
-    /// The groups whose state machines may have new orders.
+    /// The groups whose state machines may have new commands.
     pub(crate) due: BTreeSet<u32>,
     /// The groups whose indexes lag, so that the archive must hurry.
     pub(crate) late: BTreeSet<u32>,
@@ -59,7 +60,7 @@ pub(crate) struct OldHistories {
     last_token: u64,
     /// The reads that the archive has not accepted yet: token, file, offset and length.
     reads: VecDeque<(u64, Name, u64, usize)>,
-    /// The token of each file that is being written, in the order of the orders.
+    /// The token of each file that is being written, in the order of the commands.
     writes: Vec<(Name, u64)>,
     /// The token and the time of each request to a peer, by the request's id.
     of_peers: BTreeMap<u64, (u64, Time)>,
@@ -101,8 +102,8 @@ impl OldHistories {
         self.due.is_empty() && self.askers.is_empty()
     }
 
-    /// Gives every group that has chapters another look, and gives up requests that no peer answers.
-    /// With a store, group 0 gets one too, because its history may need an origin.
+    /// Schedules a check of every group that has chapters, and gives up requests that no peer
+    /// answers. With a store, group 0 is checked too, because its history may need an origin.
     pub(crate) fn tick<I: Interfaces>(
         &mut self,
         context: &Context<'_, I>,
@@ -117,11 +118,8 @@ impl OldHistories {
             })
         };
         let replicas = (0..).zip(&context.groups.replicas);
-        self.due.extend(
-            replicas
-                .filter(|(_, replica)| has_history(replica))
-                .map(|(slot, _)| slot),
-        );
+        let due = replicas.filter(|(_, replica)| has_history(replica));
+        self.due.extend(due.map(|(slot, _)| slot));
         let is_lost =
             |_: &u64, (_, at): &mut (u64, Time)| now.since(*at) > context.setup.patience();
         let lost = self.of_peers.extract_if(.., is_lost);
@@ -129,8 +127,8 @@ impl OldHistories {
             .extend(lost.map(|(_, (token, _))| (token, Err(FileError::Failed))));
     }
 
-    /// Delivers the answers, and submits the new orders. Returns true if a read or a recall that
-    /// waits may be able to continue.
+    /// Delivers the answers, and submits the new commands. Returns true if a read or a prefetch
+    /// that waits may be able to continue.
     pub(crate) fn advance<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -144,12 +142,9 @@ impl OldHistories {
             self.deliver(&mut context.groups.replicas);
             while let Some(slot) = self.due.pop_first() {
                 let conditions = self.conditions(context, offloading, slot, now);
-                let replica = &mut context.groups.replicas[slot as usize];
-                let Some(old) = replica
-                    .machine
-                    .old_history_mut()
-                    .filter(|_| !replica.is_void)
-                else {
+                let replica = &mut context.groups[slot];
+                let old = replica.machine.old_history_mut();
+                let Some(old) = old.filter(|_| !replica.is_void) else {
                     continue;
                 };
                 old.advance(&conditions, &mut orders);
@@ -157,28 +152,20 @@ impl OldHistories {
                     true => self.late.insert(slot),
                     false => self.late.remove(&slot),
                 };
-                if recall::is_due(replica) {
+                if prefetch::is_due(replica) {
                     context.turn.recalling.insert(slot);
                 }
                 let (restores, group) = (replica.restores, replica.group.0);
                 for (token, file, order) in orders.drain(..) {
                     self.last_token += 1;
-                    self.askers.insert(
-                        self.last_token,
-                        Asker {
-                            slot,
-                            restores,
-                            token,
-                        },
-                    );
-                    self.submit(
-                        context,
-                        offloading,
+                    let asker = Asker {
                         slot,
-                        chapter_name(group, file),
-                        order,
-                        now,
-                    );
+                        restores,
+                        token,
+                    };
+                    self.askers.insert(self.last_token, asker);
+                    let name = chapter_name(group, file);
+                    self.submit(context, offloading, slot, name, order, now);
                 }
             }
         }
@@ -210,18 +197,15 @@ impl OldHistories {
         slot: u32,
         now: Time,
     ) -> Conditions {
-        let (replica, mut conditions) = (
-            &context.groups.replicas[slot as usize],
-            Conditions::default(),
-        );
+        let replica = &context.groups[slot];
+        let mut conditions = Conditions::default();
         let leads = |term| (replica.raft.role(), replica.raft.term()) == (Role::Leader, term);
         let led = offloading
             .led
             .get(&slot)
             .filter(|led| leads(led.term) && led.has_passed());
-        let peers = context.cluster.peers.iter();
         conditions.now = now.0;
-        conditions.peers = peers.filter(|peer| peer.connection.is_some()).count();
+        conditions.peers = context.cluster.peers.connected().count();
         conditions.has_store = offloading.takes_orders();
         conditions.has_previous_store = offloading
             .store()
@@ -245,7 +229,7 @@ impl OldHistories {
         conditions
     }
 
-    /// Begins the order with the token `last_token`.
+    /// Begins the command with the token `last_token`.
     fn submit<I: Interfaces>(
         &mut self,
         context: &mut Context<'_, I>,
@@ -264,12 +248,7 @@ impl OldHistories {
             } => match source {
                 Source::Disk => self.reads.push_back((token, name, offset, bytes)),
                 Source::Peer(nth) => {
-                    let connected = context
-                        .cluster
-                        .peers
-                        .iter()
-                        .filter(|peer| peer.connection.is_some());
-                    let peer = connected.map(|peer| peer.node).nth(nth);
+                    let peer = context.cluster.peers.connected().nth(nth);
                     let kind = kind_number(FileKind::Chapter);
                     match peer.and_then(|peer| context.ask(peer, slot, kind, file, offset, bytes)) {
                         Some(id) => _ = self.of_peers.insert(id, (token, now)),
@@ -278,16 +257,14 @@ impl OldHistories {
                 }
                 _ => {
                     let is_previous = source == Source::PreviousStore;
-                    offloading.order(
-                        name.group,
-                        Order::ReadOld {
-                            token,
-                            is_previous,
-                            file,
-                            offset,
-                            bytes,
-                        },
-                    );
+                    let read = Order::ReadOld {
+                        token,
+                        is_previous,
+                        file,
+                        offset,
+                        bytes,
+                    };
+                    offloading.order(name.group, read);
                 }
             },
             FileOrder::Write(mut work) => {
@@ -344,7 +321,7 @@ impl OldHistories {
         true
     }
 
-    /// Takes a part of a file from a peer. Returns false if no order has asked for it.
+    /// Takes a part of a file from a peer. Returns false if no command has requested it.
     pub(crate) fn part_came(&mut self, head: &PartHead, bulk: &Bytes) -> bool {
         let Some((token, _)) = self.of_peers.remove(&head.id) else {
             return false;

@@ -64,8 +64,9 @@ impl Pulses {
 }
 
 impl Turn {
-    /// Returns whether the log has taken everything that earlier turns gave it. Ask before the
-    /// clients' commands enter the queue, or a steady load keeps scheduled operations out of the log.
+    /// Returns whether the log has taken everything that earlier turns gave it. Call it before the
+    /// clients' commands enter the queue, or a steady load keeps scheduled operations out of the
+    /// log.
     pub(crate) fn has_room_for_pulses(&self) -> bool {
         self.write_queue.is_clear() && self.storage != Persisted::Full
     }
@@ -83,7 +84,7 @@ impl Turn {
         }
         let (now, wall) = (clock.now(), clock.wall());
         while let Some(slot) = self.pulses.next(wall) {
-            let replica = &mut groups.replicas[slot as usize];
+            let replica = &mut groups[slot];
             let Some((at, operation)) = replica.machine.due() else {
                 continue;
             };

@@ -63,7 +63,7 @@ impl Group {
         self.apply(client, number(session, request), 250, &body(&[1]))
     }
 
-    /// Applies a session's request that names its origin, and returns the outcome.
+    /// Applies a session's request that names its client identity, and returns the outcome.
     fn outcome_from(&mut self, origin: u32, client: u128, session: u32, request: u32) -> Outcome {
         let payload = [&body(&[1])[..], &origin.to_le_bytes()].concat();
         let reply = self.apply(client, number(session, request), 252, &payload);
@@ -75,11 +75,11 @@ impl Group {
         verdict(&reply).expect("a verdict").2
     }
 
-    fn knows(&self, client: u128) -> bool {
+    fn session_of(&self, client: u128) -> Vec<u8> {
         let mut reply = Vec::new();
         self.machine
             .query(SESSION_OF, &client.to_le_bytes(), &mut reply);
-        !reply.is_empty()
+        reply
     }
 
     fn count(&self) -> u64 {
@@ -172,20 +172,23 @@ fn a_flood_from_one_origin_pushes_out_its_own_sessions() {
     for (client, &session) in (1..).zip(&quiet) {
         assert_eq!(group.outcome(client, session, 1), Outcome::Done, "{client}");
     }
-    // The flooding origin keeps only its newest sessions, in the 156 of 256 rows that the others do
-    // not use.
+    // The flooding client identity keeps only its newest sessions, in the 156 of 256 rows that the
+    // others do not use.
     let last = |client: u128| (client - 1000) as u32 + 101;
     assert_eq!(group.outcome(2999, last(2999), 1), Outcome::Done);
     assert_eq!(group.outcome(2844, last(2844), 1), Outcome::Done);
     assert_eq!(group.outcome(2843, last(2843), 1), Outcome::NoSession);
-    // Two flooding origins share the remaining rows, and an origin with fewer sessions loses none.
+    // Two flooding client identities share the remaining rows, and a client identity with fewer
+    // sessions loses none.
     for client in 5000..8000 {
         group.register_from(8, client);
     }
     for (client, &session) in (1..).zip(&quiet) {
         assert_eq!(group.outcome(client, session, 2), Outcome::Done, "{client}");
     }
-    let left = (1000..3000).filter(|&client| group.knows(client)).count();
+    let left = (1000..3000)
+        .filter(|&client| !group.session_of(client).is_empty())
+        .count();
     let share = (SESSIONS_MAX - quiet.len()) / 2;
     assert!((share - 1..=share).contains(&left), "{left} of {share}");
 }
@@ -237,8 +240,8 @@ fn a_flood_from_one_origin_ends_nobody_elses_session_in_a_group_that_gives_no_nu
     // accepted.
     assert_eq!(group.outcome_from(1, 500, 500, 1), Outcome::Done);
     assert_eq!(group.outcome_from(7, 501, 501, 1), Outcome::Done);
-    // Sessions that the flood evicted stay evicted. A session without an origin is refused too,
-    // because it may belong to the flood.
+    // Sessions that the flood evicted stay evicted. A session without a client identity is refused
+    // too, because it may belong to the flood.
     let lost = flood.end - SESSIONS_MAX as u32 + 100 - 1;
     let count = group.count();
     for session in [flood.start, lost] {
@@ -256,8 +259,8 @@ fn a_flood_from_one_origin_ends_nobody_elses_session_in_a_group_that_gives_no_nu
 #[test]
 fn of_more_origins_than_are_remembered_the_lowest_floors_become_one() {
     let mut group = Group::new(false);
-    // Each origin opens two sessions, and there are so many origins that most of the sessions are
-    // evicted.
+    // Each client identity opens two sessions, and there are so many client identities that most of
+    // the sessions are evicted.
     let origins = 3 * SESSIONS_MAX as u32;
     let mut session = 0;
     let mut done = Vec::new();
@@ -320,23 +323,16 @@ fn what_is_no_list_of_batches_is_not_admitted() {
 #[test]
 fn a_session_is_found_by_its_client() {
     let mut group = Group::new(true);
-    let ask = |group: &Group, client: u128| {
-        let mut reply = Vec::new();
-        group
-            .machine
-            .query(SESSION_OF, &client.to_le_bytes(), &mut reply);
-        reply
-    };
-    assert!(ask(&group, 4).is_empty());
+    assert!(group.session_of(4).is_empty());
     let session = group.register(4);
     group.add(4, session, 9);
     assert_eq!(
-        ask(&group, 4),
+        group.session_of(4),
         [1_u32, 9, 0, 0].map(u32::to_le_bytes).concat()
     );
     group.register_from(0x7f00_0001, 5);
     assert_eq!(
-        ask(&group, 5),
+        group.session_of(5),
         [2_u32, 0, 0x7f00_0001, 0].map(u32::to_le_bytes).concat()
     );
 }
@@ -419,6 +415,26 @@ fn restored_from(whole: &[u8], cut: usize, registers: bool) -> Sessions<Kept> {
     restored
 }
 
+/// Applies a command whose time equals its index, and returns the reply.
+fn apply_at(
+    machine: &mut Sessions<Kept>,
+    index: u64,
+    client: u128,
+    number: u64,
+    operation: u8,
+    payload: &[u8],
+) -> Vec<u8> {
+    let command = Command {
+        index: Index(index),
+        time: index,
+        operation,
+        payload,
+    };
+    let mut reply = Vec::new();
+    machine.apply_for(Asker { client, number }, command, &mut reply);
+    reply
+}
+
 fn snapshot(machine: &mut Sessions<Kept>, budget: usize) -> Vec<u8> {
     assert!(machine.begin_snapshot());
     let mut snapshot = Vec::new();
@@ -432,15 +448,7 @@ fn a_snapshot_brings_every_session_back() {
     let mut index = 0;
     let mut apply = |machine: &mut Sessions<Kept>, client, number, operation, payload: &[u8]| {
         index += 1;
-        let mut reply = Vec::new();
-        let command = Command {
-            index: Index(index),
-            time: index,
-            operation,
-            payload,
-        };
-        machine.apply_for(Asker { client, number }, command, &mut reply);
-        reply
+        apply_at(machine, index, client, number, operation, payload)
     };
     for client in 1..=40 {
         let origin = (client as u32 % 5).to_le_bytes();
@@ -476,15 +484,8 @@ fn a_snapshot_brings_back_what_was_forgotten() {
     let mut outcome = |machine: &mut Sessions<Kept>, origin: u32, session: u32| {
         index += 1;
         let payload = [&body(&[1])[..], &origin.to_le_bytes()].concat();
-        let command = Command {
-            index: Index(index),
-            time: index,
-            operation: 252,
-            payload: &payload,
-        };
         let (client, number) = (session.into(), number(session, 1));
-        let mut reply = Vec::new();
-        machine.apply_for(Asker { client, number }, command, &mut reply);
+        let reply = apply_at(machine, index, client, number, 252, &payload);
         verdict(&reply).expect("a verdict").2
     };
     for session in 1..=3 * SESSIONS_MAX as u32 {
@@ -515,14 +516,7 @@ fn a_snapshot_brings_back_what_was_forgotten() {
 #[test]
 fn a_snapshot_without_origins_is_read() {
     let mut machine = Sessions::new(Kept::default(), ONCE, true);
-    let command = Command {
-        index: Index(1),
-        time: 1,
-        operation: REGISTER,
-        payload: &[],
-    };
-    let (client, number) = (5, 0);
-    machine.apply_for(Asker { client, number }, command, &mut Vec::new());
+    apply_at(&mut machine, 1, 5, 0, REGISTER, &[]);
     let mut bytes = snapshot(&mut machine, 1 << 20);
     bytes[4] = 1;
     let mut restored = Sessions::new(Kept::default(), ONCE, true);
@@ -535,20 +529,13 @@ fn a_snapshot_without_origins_is_read() {
     assert_eq!((restored.digest(), machine.digest()), (then, then));
 }
 
-/// Group 0 registers 258 sessions from three origins, so that two are evicted.
+/// Group 0 registers 258 sessions from three client identities, so that two are evicted.
 #[test]
 fn a_snapshot_that_knew_one_floor_is_read() {
     let mut machine = Sessions::new(Kept::default(), ONCE, true);
     for at in 1..=258_u64 {
-        let origin = (at % 3) as u32;
-        let command = Command {
-            index: Index(at),
-            time: at,
-            operation: REGISTER,
-            payload: &origin.to_le_bytes(),
-        };
-        let (client, number) = (u128::from(at), 0);
-        machine.apply_for(Asker { client, number }, command, &mut Vec::new());
+        let origin = ((at % 3) as u32).to_le_bytes();
+        apply_at(&mut machine, at, at.into(), 0, REGISTER, &origin);
     }
     let mut bytes = snapshot(&mut machine, 1 << 20);
     bytes[4] = 2;
@@ -565,11 +552,11 @@ fn a_snapshot_that_knew_one_floor_is_read() {
         }
         restored.end_restore().expect("all of it");
         assert_eq!(restored.digest(), digest_then, "in pieces of {cut}");
-        // The evicted sessions and the origins are preserved, so the next snapshot differs only in
-        // its version.
+        // The evicted sessions and the client identities are preserved, so the next snapshot
+        // differs only in its version.
         assert_eq!(snapshot(&mut restored, 1 << 20)[5..], bytes[5..]);
     }
-    // A snapshot of version 2 that claims a floor for a single origin is malformed.
+    // A snapshot of version 2 that claims a floor for a single client identity is malformed.
     bytes[20] = 1;
     let mut refusing = Sessions::new(Kept::default(), ONCE, true);
     refusing.begin_restore();
@@ -582,20 +569,7 @@ fn a_snapshot_that_knew_one_floor_is_read() {
 #[test]
 fn a_damaged_snapshot_is_refused() {
     let mut machine = Sessions::new(Kept::default(), ONCE, true);
-    let command = Command {
-        index: Index(1),
-        time: 1,
-        operation: REGISTER,
-        payload: &[1, 0, 0, 127],
-    };
-    machine.apply_for(
-        Asker {
-            client: 5,
-            number: 0,
-        },
-        command,
-        &mut Vec::new(),
-    );
+    apply_at(&mut machine, 1, 5, 0, REGISTER, &[1, 0, 0, 127]);
     let whole = snapshot(&mut machine, 1 << 20);
     assert_eq!(
         whole[..whole.len() - 8],

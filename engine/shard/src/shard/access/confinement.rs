@@ -3,8 +3,8 @@
 //! The transport has already checked that the holder's role may send the operation. This module
 //! deals with what the permitted operations could do beyond their purpose.
 //!
-//! - The state machine replaces what a request claims about its sender, such as the origin of its
-//!   session or a timestamp that it has seen ([`StateMachine::confine`]).
+//! - The state machine replaces what a request claims about its sender, such as the client identity
+//!   of its session or a timestamp that it has seen ([`StateMachine::confine`]).
 //! - A request gets "busy" while it needs a time that its sender may not reach yet.
 //! - An auditor's write is refused unless the state machine has made it harmless in that way.
 //! - An auditor gets a session that no group stores, because reads can safely be repeated.
@@ -30,7 +30,7 @@ use crate::peers::clock_exchange::APART_NS;
 use crate::sessions::{Outcome, Verdict, origins};
 use crate::shard::access::Access;
 use crate::shard::access::allowances::Rate;
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::turn::receive;
 use crate::turn::reply::Position;
 
@@ -78,7 +78,7 @@ impl Access {
     #[inline]
     pub(crate) fn confine(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         transport: &impl Transport,
         mut event: Event,
         now: Time,
@@ -94,11 +94,7 @@ impl Access {
             && let Some(reply) = self.confine_request(shared, request, frame, now, clock.wall())
         {
             let (replica, replies) = (&shared.groups.replicas[slot], &mut shared.turn.replies);
-            let position = Position {
-                index: replica.applied,
-                term: replica.raft.term(),
-                leader: replica.raft.leader(),
-            };
+            let position = Position::applied(replica);
             let stamps = Stamps::without_entry(now, now);
             shared.metrics.counts.requests += 1;
             *replies.open.entry(*connection).or_insert(0) += 1;
@@ -114,7 +110,7 @@ impl Access {
     /// Rewrites a request's frame as far as necessary. Returns a reply if it goes no further.
     fn confine_request(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         request: Incoming,
         frame: &mut Frame,
         now: Time,

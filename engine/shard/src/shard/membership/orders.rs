@@ -1,16 +1,15 @@
-//! Handles requests about the cluster itself, which list its nodes or order a change of its
-//! membership.
+//! Handles requests about the cluster itself, which list its nodes or change its membership.
 //!
 //! These requests are addressed to the pseudo-group [`CORE`], and are answered immediately with
-//! JSON. An *order* gives the groups a numbered target configuration.
+//! JSON. A membership change ([`ORDER`]) gives the groups a numbered target configuration.
 //!
 //! | operation | body | reply |
 //! |---|---|---|
 //! | [`NODES`] | none | [`Nodes`] |
 //! | [`ORDER`] | none, or a u64 and a target for the groups below that number | [`Progress`] |
 //!
-//! An order reaches only the groups that this core leads, and may be lost if their leader changes.
-//! So the client repeats it until [`Progress`] shows that it has taken effect.
+//! A membership change reaches only the groups that this core leads, and may be lost if their
+//! leader changes. So the client repeats it until [`Progress`] shows that it has taken effect.
 
 use std::net::SocketAddr;
 
@@ -32,7 +31,7 @@ pub use crate::operations::{NODES, ORDER};
 use crate::peers::placement::Placement;
 use crate::shard::disk_loss::peer_positions::PeerPositions;
 use crate::shard::membership::{Members, newest_target};
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::shard::sites::residency;
 
 /// The nodes of a cluster, as one core knows them.
@@ -89,7 +88,7 @@ pub struct Progress {
     /// The nodes that must catch up before the groups that this core leads can take their next
     /// step, each with the number of entries that it lacks.
     pub waits_for: Vec<(u32, u64)>,
-    /// True while the core is still backfilling history from its peers.
+    /// True while the core is still backfilling the archived log from its peers.
     pub lacks_history: bool,
     /// The reason why the target configuration was refused, if it was.
     pub refused: Option<String>,
@@ -117,7 +116,7 @@ pub enum OrderError {
     /// The target's format level is too low for membership changes, or too high for this version.
     #[error("the format level must be between {LEVEL_OF_MEMBERS} and {LEVEL}, but is {0}")]
     Level(u8),
-    /// The rules forbid the place of the node with this id.
+    /// The rules forbid the site of the node with this id.
     #[error(
         "the rules forbid the site or the address of node {0}, or demand keys that it lacks; check its `location` and `--keys`"
     )]
@@ -140,7 +139,7 @@ impl Members {
     /// Implements [`crate::Shard::order`].
     pub(crate) fn propose_target(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         group: GroupId,
         target: &Target,
         now: Time,
@@ -170,7 +169,7 @@ impl Members {
     /// Carries out an [`ORDER`] request, and returns its reply, or `None` if its body is malformed.
     pub(crate) fn ordered(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         positions: &PeerPositions,
         history: &Histories,
         wal: &dyn DynWal,
@@ -216,7 +215,7 @@ impl Members {
 
     fn count<M: StateMachine>(
         &self,
-        shared: &Shared<M>,
+        shared: &SharedState<M>,
         positions: &PeerPositions,
         replica: &Replica<M>,
         progress: &mut Progress,
@@ -252,7 +251,7 @@ impl Members {
 }
 
 /// Returns the reply to a [`NODES`] request.
-pub(crate) fn nodes(shared: &Shared<impl StateMachine>) -> Nodes {
+pub(crate) fn nodes(shared: &SharedState<impl StateMachine>) -> Nodes {
     let target = newest_target(&shared.groups.replicas);
     let wanted = target.map_or(&shared.setup.nodes[..shared.setup.founders], |target| {
         &target.voters
@@ -278,7 +277,7 @@ pub(crate) fn nodes(shared: &Shared<impl StateMachine>) -> Nodes {
 
 /// Checks a target's voters against the residency, as far as their sites are known.
 fn check_residency<M: StateMachine>(
-    shared: &Shared<M>,
+    shared: &SharedState<M>,
     replica: &Replica<M>,
     target: &Target,
 ) -> Result<(), OrderError> {

@@ -2,7 +2,8 @@
 //!
 //! - No entry, snapshot or file is sent or relayed to such a node, however it came to be there.
 //! - Receiving is never refused, so that a node with outdated rules can learn the new ones.
-//! - A node that finds itself at a forbidden place hands its groups over, and takes no writes for them.
+//! - A node that finds itself at a forbidden site hands its groups over, and takes no writes for
+//!   them.
 
 use std::net::IpAddr;
 
@@ -19,11 +20,11 @@ use crate::group::replica::Replica;
 use crate::metrics::kinds;
 use crate::metrics::report::Trouble;
 use crate::peers::cluster::Cluster;
-use crate::peers::inquiry;
+use crate::peers::frames;
 use crate::peers::placement::{Placement, SITE_BYTES_MAX};
-use crate::peers::question::SITE;
+use crate::peers::request_kinds::SITE;
 use crate::setup::Setup;
-use crate::shard::shared::Shared;
+use crate::shard::shared::SharedState;
 use crate::shard::sites::Sites;
 use crate::turn::decide;
 
@@ -37,7 +38,7 @@ const ADD_SITES: &str = "bring back the nodes of another site, or add one there 
     each node's `location` names its site";
 
 impl Sites {
-    /// Forgets what a peer has told on an earlier connection, because it may have moved since.
+    /// Forgets what a peer has reported on an earlier connection, because it may have moved since.
     pub(crate) fn locate_peer(
         &mut self,
         cluster: &mut Cluster,
@@ -56,10 +57,10 @@ impl Sites {
             .extend(address.map(|address| (node, address)));
     }
 
-    /// Records the site that a peer has told. Returns false if the frame is malformed.
+    /// Records the site that a peer has reported. Returns false if the frame is malformed.
     pub(crate) fn heard_site(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         node: NodeId,
         site: &[u8],
         now: Time,
@@ -70,11 +71,8 @@ impl Sites {
         else {
             return false;
         };
-        shared
-            .cluster
-            .placements
-            .sites
-            .insert(node, site.to_owned());
+        let known = &mut shared.cluster.placements;
+        known.sites.insert(node, site.to_owned());
         self.resume_permitted(shared, now);
         true
     }
@@ -84,7 +82,7 @@ impl Sites {
     #[inline]
     pub(crate) fn withholds(
         &mut self,
-        shared: &Shared<impl StateMachine>,
+        shared: &SharedState<impl StateMachine>,
         to: NodeId,
         slot: u32,
         message: &Message,
@@ -93,7 +91,7 @@ impl Sites {
         let is_withheld = matches!(message.body, Body::Append(_) | Body::Snapshot { .. })
             && !shared
                 .cluster
-                .permits_peer(&shared.groups.replicas[slot as usize].machine, to);
+                .permits_peer(&shared.groups[slot].machine, to);
         if is_withheld {
             self.withheld.entry((to, slot)).or_insert(now);
         }
@@ -102,9 +100,9 @@ impl Sites {
 
     /// Restarts the replication to the peers that have become permitted, and forgets those that no
     /// longer need any from this node.
-    fn resume_permitted(&mut self, shared: &mut Shared<impl StateMachine>, now: Time) {
+    fn resume_permitted(&mut self, shared: &mut SharedState<impl StateMachine>, now: Time) {
         for (node, slot) in Vec::from_iter(self.withheld.keys().copied()) {
-            let replica = &mut shared.groups.replicas[slot as usize];
+            let replica = &mut shared.groups[slot];
             let is_follower = replica.raft.role() == Role::Leader
                 && replica.raft.peers().any(|one| one.node == node);
             if !is_follower || shared.cluster.permits_peer(&replica.machine, node) {
@@ -117,21 +115,19 @@ impl Sites {
         }
     }
 
-    /// Tells new peers this node's site, and acts on changes of the residency. Call it at every heartbeat.
+    /// Sends this node's site to new peers, and acts on changes of the residency. Call it at every
+    /// heartbeat.
     pub(crate) fn tend(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         transport: &mut dyn Transport,
         now: Time,
     ) {
-        let mut machines = shared
-            .groups
-            .replicas
-            .iter()
-            .map(|replica| &replica.machine);
-        // Only rules ask where a node is, but a node with a new disk does not know whether there are any.
+        let mut replicas = shared.groups.replicas.iter();
+        // Only rules depend on a node's site, but a node with a new disk does not know whether
+        // there are any.
         if !shared.cluster.placements.own.site.is_empty()
-            || machines.any(|one| one.residency().is_some())
+            || replicas.any(|one| one.machine.residency().is_some())
         {
             self.tell_site(&shared.cluster, transport);
         }
@@ -150,7 +146,7 @@ impl Sites {
                 let frame = Outgoing {
                     bulk_crc: crc32fast::hash(&site),
                     bulk: Vec::from_iter((!site.is_empty()).then_some(site)),
-                    ..inquiry::ask(SITE, 0, 0)
+                    ..frames::ask(SITE, 0, 0)
                 };
                 if transport.send(connection, frame).is_ok() {
                     self.informed.insert(peer.node);
@@ -159,7 +155,7 @@ impl Sites {
         }
     }
 
-    fn leave_forbidden_groups(&mut self, shared: &mut Shared<impl StateMachine>, now: Time) {
+    fn leave_forbidden_groups(&mut self, shared: &mut SharedState<impl StateMachine>, now: Time) {
         self.outside.clear();
         for slot in 0..shared.groups.replicas.len() {
             if !is_outside(shared, &shared.groups.replicas[slot]) {
@@ -235,11 +231,11 @@ impl Sites {
     }
 }
 
-fn own_address(shared: &Shared<impl StateMachine>) -> Option<IpAddr> {
+fn own_address(shared: &SharedState<impl StateMachine>) -> Option<IpAddr> {
     Some(shared.cluster.directory.address(shared.setup.node, 0)?.ip())
 }
 
-pub(crate) fn placement(shared: &Shared<impl StateMachine>) -> Placement {
+pub(crate) fn placement(shared: &SharedState<impl StateMachine>) -> Placement {
     Placement {
         has_keys: shared.cluster.encryption.own.of_disk,
         address: own_address(shared),
@@ -250,19 +246,17 @@ pub(crate) fn placement(shared: &Shared<impl StateMachine>) -> Placement {
 }
 
 /// Returns whether a group's residency forbids this node itself.
-pub(super) fn is_outside<M: StateMachine>(shared: &Shared<M>, replica: &Replica<M>) -> bool {
+pub(super) fn is_outside<M: StateMachine>(shared: &SharedState<M>, replica: &Replica<M>) -> bool {
     replica.machine.residency().is_some_and(|residency| {
-        let (own, encryption) = (
-            &shared.cluster.placements.own,
-            &shared.cluster.encryption.own,
-        );
+        let own = &shared.cluster.placements.own;
+        let encryption = &shared.cluster.encryption.own;
         !residency.permits_node(&own.site, own_address(shared), encryption.of_disk)
     })
 }
 
-/// Returns a live voter at a permitted place, if this node leads the group and there is one.
+/// Returns a live voter at a permitted site, if this node leads the group and there is one.
 fn permitted_successor<M: StateMachine>(
-    shared: &Shared<M>,
+    shared: &SharedState<M>,
     replica: &Replica<M>,
 ) -> Option<NodeId> {
     let (raft, own) = (&replica.raft, shared.setup.node);
@@ -278,7 +272,7 @@ fn permitted_successor<M: StateMachine>(
 /// Returns whether this node must take no request for a group, because it is about to hand it over.
 /// If all live voters are known to be forbidden it goes on, because it could otherwise never be given
 /// other rules.
-pub(crate) fn is_handing_over(shared: &Shared<impl StateMachine>, slot: usize) -> bool {
+pub(crate) fn is_handing_over(shared: &SharedState<impl StateMachine>, slot: usize) -> bool {
     let (replica, cluster) = (&shared.groups.replicas[slot], &shared.cluster);
     let may_be_permitted = |node| {
         !cluster.placements.sites.contains_key(&node)
@@ -291,18 +285,15 @@ pub(crate) fn is_handing_over(shared: &Shared<impl StateMachine>, slot: usize) -
         && voters.any(|peer| may_be_permitted(peer.node))
 }
 
-/// Returns whether this node hears fewer sites than a rule demands copies at. As a leader, it could not
-/// answer the payments that the rule matches.
-pub(crate) fn lacks_sites(shared: &Shared<impl StateMachine>) -> bool {
+/// Returns whether this node reaches fewer sites than the number at which a rule demands copies. As
+/// a leader, it could not answer the payments that the rule matches.
+pub(crate) fn lacks_sites(shared: &SharedState<impl StateMachine>) -> bool {
     let (own, known) = (shared.setup.node, &shared.cluster.placements);
     if known.own.site.is_empty() {
         return false;
     }
-    let rules = shared
-        .groups
-        .replicas
-        .iter()
-        .filter_map(|one| one.machine.residency());
+    let replicas = shared.groups.replicas.iter();
+    let rules = replicas.filter_map(|one| one.machine.residency());
     let heard = shared.cluster.peers.iter().filter(|peer| peer.is_up());
     rules
         .map(|rules| rules.sites_max())

@@ -1,5 +1,5 @@
-//! Runs the recalls of old history in a turn, and wakes the recalls and the reads
-//! that wait for pages.
+//! Prefetches rows of old history in a turn, and wakes the prefetches and the reads that wait for
+//! pages.
 
 use net::transport::Transport;
 use raft::ids::Time;
@@ -11,15 +11,15 @@ use crate::context::{Context, Interfaces, Wants};
 use crate::io::Io;
 use crate::shard::background::Background;
 use crate::shard::reads::queues::Reads;
-use crate::shard::shared::Shared;
-use crate::turn::recall;
+use crate::shard::shared::SharedState;
+use crate::turn::prefetch;
 
 impl Background {
-    /// Runs the recall stage of the groups that have proposed all their other writes.
+    /// Runs the prefetch stage of the groups that have proposed all their other writes.
     #[inline]
     pub(crate) fn recall(
         &mut self,
-        shared: &mut Shared<impl StateMachine>,
+        shared: &mut SharedState<impl StateMachine>,
         io: &Io<impl Device, impl Transport>,
         has_room: bool,
         clock: &impl Clock,
@@ -30,13 +30,13 @@ impl Background {
             return wants;
         }
         for slot in std::mem::take(&mut turn.recalling) {
-            let replica = &mut shared.groups.replicas[slot as usize];
+            let replica = &mut shared.groups[slot];
             if !replica.waiting.is_empty() {
                 turn.recalling.insert(slot);
                 continue;
             }
             let (now, time) = (clock.now(), replica.entry_time(clock.now(), clock.wall()));
-            let needs = recall::advance(replica, slot, turn, now, time);
+            let needs = prefetch::advance(replica, slot, turn, now, time);
             if needs.pages {
                 self.snapshots.old.due.insert(slot);
             }
@@ -48,7 +48,7 @@ impl Background {
         wants
     }
 
-    /// Carries out the state machines' orders, and lets whatever has waited for them continue.
+    /// Carries out the state machines' commands, and lets whatever has waited for them continue.
     pub(super) fn tend_old_history(
         &mut self,
         context: &mut Context<'_, impl Interfaces>,
