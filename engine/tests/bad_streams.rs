@@ -20,11 +20,10 @@ use net::request::RequestHead;
 use net::transport::Outgoing;
 use raft::ids::NodeId;
 
-use crate::full_disks::status;
-use crate::refusals::{Cluster, add};
-
-/// The cluster number that these tests use.
-pub(crate) const CLUSTER: u64 = 77;
+use crate::cluster::Cluster;
+use crate::counter::add;
+use crate::gateway::caller::CLUSTER;
+use crate::refusals::summing;
 
 pub(crate) fn bytes_of(frame: Outgoing) -> Vec<u8> {
     let mut outbound = Outbound::new(CLUSTER, FrameLimits::PEER, MIB, 1);
@@ -122,9 +121,9 @@ fn told(cluster: &Cluster, bytes: &[u8]) -> Refusal {
 }
 
 fn streams_that_break_the_rules_are_told_and_counted(io: Io) {
-    let mut cluster = Cluster::new(io, 1, 1, 1);
+    let mut cluster = summing(io, 1, None);
     cluster.start_all();
-    let mut client = cluster.client();
+    let mut client = cluster.client(9);
     let mut damaged: BTreeMap<&str, u64> = BTreeMap::new();
     let mut sum = 0;
     for (bytes, error) in cases() {
@@ -150,8 +149,7 @@ fn streams_that_break_the_rules_are_told_and_counted(io: Io) {
         told(&cluster, &bytes_of(stranger.encode())),
         Refusal::WrongCluster(CLUSTER)
     );
-    let status: serde_json::Value =
-        serde_json::from_str(&status(&cluster, 1)).expect("a status is JSON");
+    let status = cluster.status();
     let network = &status["network"];
     assert_eq!(network["damaged"], serde_json::json!(damaged), "{network}");
     let refused = &network["refused"];
@@ -160,12 +158,6 @@ fn streams_that_break_the_rules_are_told_and_counted(io: Io) {
     assert_eq!(add(&mut client, 0, 1).expect("nothing was lost"), sum + 1);
 }
 
-#[test]
-fn streams_that_break_the_rules_are_told_and_counted_under_glommio() {
-    streams_that_break_the_rules_are_told_and_counted(Io::Glommio);
-}
-
-#[test]
-fn streams_that_break_the_rules_are_told_and_counted_under_threads() {
-    streams_that_break_the_rules_are_told_and_counted(Io::Threads);
+on_both_drivers! {
+    streams_that_break_the_rules_are_told_and_counted
 }

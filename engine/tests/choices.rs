@@ -34,7 +34,7 @@ fn paid(client: &LedgerClient) -> u128 {
 #[test]
 fn reads_and_writes_get_what_they_demand_while_nodes_stop() {
     let mut bank = Bank::open(Io::Threads, 3, 1, 2);
-    let client = LedgerClient::connect(bank.cluster(), &bank.addresses()).expect("it answers");
+    let client = bank.connect();
     let wrong = client
         .with_durability(Durability::CopyOn(4))
         .expect_err("three nodes");

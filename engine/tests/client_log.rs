@@ -3,7 +3,7 @@
 
 use std::sync::Mutex;
 
-use engine::{Io, LedgerClient};
+use engine::Io;
 use ledger::status::CreateTransferStatus;
 use ledger::transfer::TransferFlags;
 
@@ -41,7 +41,7 @@ fn a_chain_over_groups_that_is_not_closed_is_explained_once() {
     log::set_logger(&LOG).expect("no other test has one");
     log::set_max_level(log::LevelFilter::Warn);
     let bank = Bank::open(Io::Threads, 1, 1, 2);
-    let client = LedgerClient::connect(bank.cluster(), &bank.addresses()).expect("it answers");
+    let client = bank.connect();
     let mut chain = [transfer(1, 1, 1, 2), transfer(2, 2, 3, 4)];
     (chain.iter_mut()).for_each(|event| event.flags = TransferFlags::LINKED.0.into());
     let created = client.create_accounts(&[account(1, 1), account(2, 1)]);

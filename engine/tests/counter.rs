@@ -1,8 +1,13 @@
-//! A state machine for tests, which keeps a sum and the number of additions.
+//! A state machine for tests, which keeps a sum and the number of additions, and the calls of its clients.
 
 use std::collections::BTreeMap;
 
-use engine::{Admission, Asker, Command, Refusal, RestoreError, StateMachine};
+use engine::{
+    Admission, Asker, Client, ClientError, Command, GroupId, NodeId, Refusal, RestoreError,
+    StateMachine,
+};
+
+use crate::cluster::wait_until;
 
 pub(crate) const ADD: u8 = 1;
 pub(crate) const READ: u8 = 2;
@@ -21,6 +26,31 @@ pub(crate) fn much(amount: u64, bytes: usize) -> Vec<u8> {
     let mut body: Vec<u8> = noise.flatten().take(bytes).collect();
     body[..8].copy_from_slice(&amount.to_le_bytes());
     body
+}
+
+pub(crate) fn number(bytes: &[u8]) -> u64 {
+    u64::from_le_bytes(bytes.try_into().expect("eight bytes"))
+}
+
+pub(crate) fn add(client: &mut Client, group: u64, amount: u64) -> Result<u64, ClientError> {
+    let reply = client.request(GroupId(group), ADD, amount.to_le_bytes().to_vec())?;
+    Ok(number(&reply))
+}
+
+pub(crate) fn read(client: &mut Client, group: u64) -> u64 {
+    let reply = client.request(GroupId(group), READ, Vec::new());
+    number(&reply.expect("a linearizable read"))
+}
+
+/// Waits until a node's replica of a group has at least this sum, and returns its sum.
+pub(crate) fn await_sum(client: &mut Client, node: u32, group: u64, least: u64) -> u64 {
+    let mut sum = 0;
+    wait_until(&format!("node {node} has {least} in group {group}"), || {
+        let reply = client.read_local(NodeId(node), GroupId(group), READ, Vec::new());
+        sum = number(&reply.expect("the node answers"));
+        sum >= least
+    });
+    sum
 }
 
 /// Keeps a sum and the number of additions. It applies each client request once, however often it

@@ -1,20 +1,14 @@
 //! Tests of credit limits and searches by amount, through `LedgerClient` and over several groups.
 
-use engine::{Io, LedgerClient};
+use engine::Io;
 use ledger::account::AccountFlags;
 use ledger::credit_limit::{CreditLimit, CreditLimitFilter};
 use ledger::filter::TransferFilter;
-use ledger::status::{CreateResult, CreditLimitStatus};
+use ledger::status::CreditLimitStatus;
 use zerocopy::FromZeros;
 
-use crate::gateway::Bank;
 use crate::gateway::caller::{account, transfer};
-
-const CREATED: u32 = u32::MAX;
-
-fn statuses(results: &[CreateResult]) -> Vec<u32> {
-    results.iter().map(|result| result.status.get()).collect()
-}
+use crate::gateway::{Bank, CREATED, statuses};
 
 fn change(id: u128, ledger: u32, account: u128, amount: u128) -> CreditLimit {
     CreditLimit {
@@ -29,7 +23,7 @@ fn change(id: u128, ledger: u32, account: u128, amount: u128) -> CreditLimit {
 #[test]
 fn limits_and_amounts_are_found_in_every_group() {
     let bank = Bank::open(Io::Threads, 1, 1, 3);
-    let client = LedgerClient::connect(bank.cluster(), &bank.addresses()).expect("it answers");
+    let client = bank.connect();
     let accounts = [1, 2, 3].map(|ledger: u32| {
         let id = u128::from(ledger) * 10;
         let mut customer = account(id, ledger);

@@ -8,98 +8,41 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use engine::archive::{ArchiveOptions, ColdOptions, Compression};
 use engine::clock::SystemClock;
-use engine::{
-    ByteSize, Client, ClientError, FormatOptions, GroupId, Io, Layout, Node, NodeId, Options,
-    format,
-};
+use engine::{ByteSize, Client, ClientError, GroupId, Io};
 use ledger::instruction::operation;
-use serde_json::Value;
-use tempfile::TempDir;
 use zerocopy::IntoBytes;
 
-use crate::asking;
+use crate::cluster::{Cluster, HANG_NS, small_layout};
 use crate::counter::much;
 use crate::full_disks::{is_full, small_disk};
 use crate::gateway::caller::{account, transfer};
 use crate::machines::bank;
-use crate::ports::free_nodes;
 
 /// The number of transfers per request, which makes almost a mebibyte.
 const BATCH: u128 = 7_000;
 const DISK_MIB: usize = 240;
 const BALLAST_MIB: u64 = 100;
-/// A timeout that only a hanging test reaches.
-const PATIENCE_NS: u64 = 200_000_000_000;
 
-struct Alone {
-    layout: Layout,
-    _place: TempDir,
-    dir: PathBuf,
-    options: Options,
-}
-
-impl Alone {
-    fn new(io: Io, place: TempDir, store: &Path, history_bytes: u64) -> Self {
-        let mut layout = Layout::new(78, free_nodes(1, 1), 1, 1);
-        layout.segment_bytes = 4 << 20;
-        layout.limits.accounts_max = 100;
-        layout.limits.transfers_max = 2_000_000;
-        let dir = place.path().join("node");
-        let made = FormatOptions::new(layout.clone(), 1);
-        format(&dir, &made).expect("an empty folder");
-        let cold = ColdOptions::at(format!("file://{}", store.display()));
-        let options = Options {
-            io,
-            election_timeout_ms: 300,
-            image_after_bytes: ByteSize(4 << 20),
-            log_keep_bytes: ByteSize(4 << 20),
-            log_bytes_max: ByteSize(40 << 20),
-            history: Some(ArchiveOptions {
-                bytes_max: ByteSize(history_bytes),
-                compression: Compression::None,
-                cold: Some(cold),
-            }),
-            ..Options::default()
-        };
-        Self {
-            layout,
-            _place: place,
-            dir,
-            options,
-        }
-    }
-
-    fn start(&self) -> Node {
-        Node::start(&self.dir, &self.options, bank).expect("it starts")
-    }
-
-    fn client(&self, patience: Duration) -> Client {
-        let mut client = Client::new(self.layout.clone(), 9);
-        client.set_patience(patience);
-        client
-    }
-
-    fn status(&self) -> Value {
-        let said = asking::status(&self.layout, NodeId(1), 0);
-        serde_json::from_slice(&said.expect("a node with a full disk answers")).expect("JSON")
-    }
-
-    fn await_status(&self, is_so: impl Fn(&Value) -> bool) -> Value {
-        let until = SystemClock.now().plus(PATIENCE_NS);
-        loop {
-            let said = self.status();
-            if is_so(&said) {
-                return said;
-            }
-            assert!(SystemClock.now() < until, "{said:#}");
-            std::thread::yield_now();
-        }
-    }
+/// Formats a single node on this disk, whose archived log may take `archive_bytes` there.
+fn single_node(io: Io, disk: Option<&Path>, store: &Path, archive_bytes: u64) -> Cluster {
+    let mut layout = small_layout(1, 1, 1);
+    layout.limits.accounts_max = 100;
+    layout.limits.transfers_max = 2_000_000;
+    let mut cluster = Cluster::new(io, layout, disk, bank);
+    cluster.options.image_after_bytes = ByteSize(4 << 20);
+    cluster.options.log_keep_bytes = ByteSize(4 << 20);
+    cluster.options.log_bytes_max = ByteSize(40 << 20);
+    cluster.options.history = Some(ArchiveOptions {
+        bytes_max: ByteSize(archive_bytes),
+        compression: Compression::None,
+        cold: Some(ColdOptions::at(format!("file://{}", store.display()))),
+    });
+    cluster
 }
 
 /// Writes the batch with this number. Its first transfer moves the amount 1. The others are random
@@ -146,18 +89,19 @@ fn read_back(client: &mut Client, batches: u128) {
 
 /// Writes with an unreachable store until writes are refused, then restores the store and checks
 /// the recovery. `come_back` is called at that moment to free disk space.
-fn comes_back(io: Io, place: TempDir, history_bytes: u64, come_back: impl FnOnce()) {
+fn comes_back(io: Io, disk: Option<&Path>, archive_bytes: u64, come_back: impl FnOnce()) {
     let store = tempfile::tempdir().expect("a folder elsewhere");
     let barrier = store.path().join("v1");
     fs::write(&barrier, b"not a folder").expect("written");
-    let alone = Alone::new(io, place, store.path(), history_bytes);
-    let node = alone.start();
-    let mut client = alone.client(Duration::from_secs(100));
+    let mut alone = single_node(io, disk, store.path(), archive_bytes);
+    alone.start(1);
+    let mut client = alone.client(9);
     let accounts = [account(1, 1), account(2, 1)].as_bytes().to_vec();
     let made = client.request(GroupId(0), operation::CREATE_ACCOUNTS, accounts);
     made.expect("acknowledged");
     // Write until storage is full. Sealed segments cannot be uploaded, so they pile up.
-    let mut client = alone.client(Duration::from_secs(6));
+    let mut client = alone.client(9);
+    client.set_patience(Duration::from_secs(6));
     let (mut acknowledged, mut tries) = (0, 0);
     let mut is_refused = false;
     while !is_refused {
@@ -179,7 +123,7 @@ fn comes_back(io: Io, place: TempDir, history_bytes: u64, come_back: impl FnOnce
     );
     assert_eq!(said["sealed"]["stored_entries"], 0, "{said:#}");
     assert!(said["store"]["failed"].as_u64() > Some(0), "{said:#}");
-    let mut reader = alone.client(Duration::from_secs(100));
+    let mut reader = alone.client(9);
     assert!(
         found(&mut reader, acknowledged) >= acknowledged as usize,
         "reads go on"
@@ -187,7 +131,7 @@ fn comes_back(io: Io, place: TempDir, history_bytes: u64, come_back: impl FnOnce
 
     fs::remove_file(&barrier).expect("it is there");
     come_back();
-    let until = SystemClock.now().plus(PATIENCE_NS);
+    let until = SystemClock.now().plus(HANG_NS);
     let more = acknowledged + 30;
     while acknowledged < more {
         match write(&mut client, acknowledged) {
@@ -205,47 +149,33 @@ fn comes_back(io: Io, place: TempDir, history_bytes: u64, come_back: impl FnOnce
         said["storage"] == "ok" && said["sealed"]["stored_entries"].as_u64() > Some(20)
     });
     assert_eq!(said["counters"]["history_gaps"], 0, "{said:#}");
-    node.stop().expect("it stops in order");
+    alone.stop(1);
     // A restart must not lose anything either.
-    let node = alone.start();
+    alone.start(1);
     assert_eq!(found(&mut reader, acknowledged), acknowledged as usize);
     read_back(&mut reader, acknowledged);
-    node.stop().expect("it stops in order");
+    alone.stop(1);
 }
 
-fn both_come_back(io: Io, test: &str) {
-    let Some(disk) = small_disk(test, DISK_MIB) else {
+fn a_full_disk_and_a_store_out_of_reach_lose_nothing_and_come_back(io: Io) {
+    let Some(disk) = small_disk(DISK_MIB) else {
         return;
     };
     let ballast = disk.join("ballast");
     let bytes = vec![1; (BALLAST_MIB << 20) as usize];
     fs::write(&ballast, bytes).expect("there is room at first");
-    let place = TempDir::new_in(&disk).expect("a folder");
-    comes_back(io, place, 1 << 30, || {
+    comes_back(io, Some(&disk), 1 << 30, || {
         fs::remove_file(&ballast).expect("it is there");
     });
 }
 
 /// The archive has reached its size limit, so the log is not truncated and fills up. The upload
 /// receipts that would allow truncation must be written to that same full log.
-#[test]
-fn a_log_that_is_full_since_its_history_cannot_leave_goes_on_when_the_store_is_back() {
-    for io in [Io::Threads, Io::Glommio] {
-        let place = tempfile::tempdir().expect("a folder");
-        comes_back(io, place, 8 << 20, || {});
-    }
+fn a_log_that_is_full_since_its_history_cannot_leave_goes_on_when_the_store_is_back(io: Io) {
+    comes_back(io, None, 8 << 20, || {});
 }
 
-#[test]
-fn a_full_disk_and_a_store_out_of_reach_lose_nothing_and_come_back_under_glommio() {
-    let name =
-        "cut_off::a_full_disk_and_a_store_out_of_reach_lose_nothing_and_come_back_under_glommio";
-    both_come_back(Io::Glommio, name);
-}
-
-#[test]
-fn a_full_disk_and_a_store_out_of_reach_lose_nothing_and_come_back_under_threads() {
-    let name =
-        "cut_off::a_full_disk_and_a_store_out_of_reach_lose_nothing_and_come_back_under_threads";
-    both_come_back(Io::Threads, name);
+on_both_drivers! {
+    a_full_disk_and_a_store_out_of_reach_lose_nothing_and_come_back
+    a_log_that_is_full_since_its_history_cannot_leave_goes_on_when_the_store_is_back
 }

@@ -26,18 +26,6 @@ use crate::ports::free_address;
 
 const CLUSTER: u64 = 77;
 
-/// Runs each test under each driver.
-macro_rules! on_both_drivers {
-    ($($name:ident)*) => {
-        mod glommio {
-            $(#[test] fn $name() { super::$name(engine::config::Io::Glommio); })*
-        }
-        mod threads {
-            $(#[test] fn $name() { super::$name(engine::config::Io::Threads); })*
-        }
-    };
-}
-
 on_both_drivers! {
     a_burst_of_small_requests_is_echoed
     frames_of_every_size_are_echoed

@@ -9,13 +9,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use engine::clock::SystemClock;
-use engine::{Client, ClientError, GroupId, Io, NodeId};
+use engine::{Client, ClientError, GroupId, Io};
 use net::request::Status;
 
-use crate::asking;
-use crate::counter;
-use crate::refusals::{ADD, Cluster, READ, number, read};
+use crate::cluster::wait_until;
+use crate::counter::{self, ADD, await_sum, number, read};
+use crate::refusals::summing;
 
 /// The environment variable that passes the small file system's path to the process inside the
 /// namespace.
@@ -24,17 +23,17 @@ const DISK_MIB: usize = 96;
 /// The free space that the ballast leaves, which is enough for one or two log segments.
 const ROOM_BYTES: usize = 6 << 20;
 const WRITE_BYTES: usize = 900_000;
-/// A timeout that only a hanging test reaches.
-const PATIENCE_NS: u64 = 100_000_000_000;
 
-/// Runs the named test again in a new mount namespace with a disk of `mib` MiB. Returns the disk's
+/// Runs the calling test again in a new mount namespace with a disk of `mib` MiB. Returns the disk's
 /// path inside the namespace, and `None` in the outer process.
-pub(crate) fn small_disk(test: &str, mib: usize) -> Option<PathBuf> {
+pub(crate) fn small_disk(mib: usize) -> Option<PathBuf> {
     if let Some(place) = std::env::var_os(PLACE) {
         return Some(place.into());
     }
     let folder = tempfile::tempdir().expect("a temporary folder");
     let place = folder.path().to_str().expect("a plain path");
+    let thread = std::thread::current();
+    let test = thread.name().expect("a test's thread has its name");
     let inside = format!(
         "mount -t tmpfs -o size={mib}m tmpfs '{place}' || exit 99; exec \"$0\" --exact '{test}' --nocapture"
     );
@@ -105,34 +104,14 @@ pub(crate) fn is_full(error: &ClientError) -> bool {
     )
 }
 
-/// Returns the status of a node's core 0 as JSON text.
-pub(crate) fn status(cluster: &Cluster, node: u32) -> String {
-    let said = asking::status(&cluster.layout, NodeId(node), 0);
-    let said = said.expect("a node with a full disk answers");
-    String::from_utf8(said.to_vec()).expect("a text")
-}
-
-/// Waits until the first node's status fulfils a condition.
-fn await_status(cluster: &Cluster, is_so: impl Fn(&str) -> bool) {
-    let until = SystemClock.now().plus(PATIENCE_NS);
-    loop {
-        let said = status(cluster, 1);
-        if is_so(&said) {
-            return;
-        }
-        assert!(SystemClock.now() < until, "{said}");
-        std::thread::yield_now();
-    }
-}
-
-fn alone(io: Io, test: &str) {
-    let Some(place) = small_disk(test, DISK_MIB) else {
+fn a_full_disk_refuses_by_name_and_recovers_without_a_restart(io: Io) {
+    let Some(place) = small_disk(DISK_MIB) else {
         return;
     };
-    let mut cluster = Cluster::on(io, 1, 1, 1, Some(&place));
+    let mut cluster = summing(io, 1, Some(&place));
     cluster.start_all();
     let ballast = Ballast::load(&place);
-    let mut client = cluster.client();
+    let mut client = cluster.client(9);
     client.set_patience(Duration::from_secs(6));
     let (mut acknowledged, mut doubtful) = (0, 0);
     loop {
@@ -151,23 +130,22 @@ fn alone(io: Io, test: &str) {
         doubtful <= 1,
         "everything after the first is refused by name"
     );
-    assert_eq!(read(&mut cluster.client(), 0), acknowledged, "reads go on");
-    await_status(&cluster, |said| said.contains("\"storage\":\"full\""));
-    let said = status(&cluster, 1);
+    assert_eq!(read(&mut cluster.client(9), 0), acknowledged, "reads go on");
+    cluster.await_status(|status| status["storage"] == "full");
+    let said = cluster.status().to_string();
     assert!(
         !said.contains("\"storage_full\":0"),
         "it is counted: {said}"
     );
 
     drop(ballast);
-    let until = SystemClock.now().plus(PATIENCE_NS);
     // On a slow machine further writes may time out, and their outcome is unknown too.
     let mut late = 0;
-    while let Err(error) = write(&mut client) {
-        late += u64::from(!is_full(&error));
-        assert!(SystemClock.now() < until, "space came back unnoticed");
-        std::thread::yield_now();
-    }
+    wait_until("the free space is noticed", || {
+        let written = write(&mut client);
+        late += u64::from(written.as_ref().is_err_and(|error| !is_full(error)));
+        written.is_ok()
+    });
     acknowledged += 1;
     let sum = read(&mut client, 0);
     let least = acknowledged + doubtful;
@@ -176,18 +154,18 @@ fn alone(io: Io, test: &str) {
         "what waited took its place, what was refused did not: {sum}, {least} + {late}"
     );
     cluster.stop(1);
-    cluster.start(1).expect("it opens again");
-    assert_eq!(read(&mut cluster.client(), 0), sum, "nothing is lost");
+    cluster.start(1);
+    assert_eq!(read(&mut cluster.client(9), 0), sum, "nothing is lost");
 }
 
 /// A node that finds the disk full when it starts serves what it has.
-fn restarted(io: Io, test: &str) {
-    let Some(place) = small_disk(test, DISK_MIB) else {
+fn a_node_starts_on_a_full_disk(io: Io) {
+    let Some(place) = small_disk(DISK_MIB) else {
         return;
     };
-    let mut cluster = Cluster::on(io, 1, 1, 1, Some(&place));
+    let mut cluster = summing(io, 1, Some(&place));
     cluster.start_all();
-    let mut client = cluster.client();
+    let mut client = cluster.client(9);
     let acknowledged = (0..3).filter(|_| write(&mut client).is_ok()).count() as u64;
     cluster.stop(1);
     let ballast = Ballast::load(&place);
@@ -197,30 +175,24 @@ fn restarted(io: Io, test: &str) {
     let filled = std::iter::repeat_with(|| file.write_all(&[1; 4096])).find(Result::is_err);
     let filled = filled.and_then(Result::err).map(|error| error.kind());
     assert_eq!(filled, Some(ErrorKind::StorageFull));
-    cluster
-        .start(1)
-        .expect("a full disk keeps no node from starting");
-    assert_eq!(read(&mut cluster.client(), 0), acknowledged, "it answers");
+    cluster.start(1);
+    assert_eq!(read(&mut cluster.client(9), 0), acknowledged, "it answers");
 
     drop(ballast);
     std::fs::remove_file(rest).expect("it is there");
-    let mut client = cluster.client();
-    let until = SystemClock.now().plus(PATIENCE_NS);
-    while write(&mut client).is_err() {
-        assert!(SystemClock.now() < until, "space came back unnoticed");
-        std::thread::yield_now();
-    }
+    let mut client = cluster.client(9);
+    wait_until("the free space is noticed", || write(&mut client).is_ok());
     assert!(read(&mut client, 0) > acknowledged);
 }
 
-fn leading(io: Io, test: &str) {
-    let Some(place) = small_disk(test, DISK_MIB) else {
+fn a_leader_with_a_full_disk_hands_over_and_catches_up_when_there_is_room(io: Io) {
+    let Some(place) = small_disk(DISK_MIB) else {
         return;
     };
-    let mut cluster = Cluster::on(io, 3, 1, 1, Some(&place));
+    let mut cluster = summing(io, 3, Some(&place));
     cluster.start_all();
-    let mut client = cluster.client();
-    await_status(&cluster, |said| said.contains("\"role\":\"leader\""));
+    let mut client = cluster.client(9);
+    cluster.await_status(|status| status.to_string().contains("\"role\":\"leader\""));
     let ballast = Ballast::load(&place);
     let (mut acknowledged, mut tries) = (0, 0);
     // Write far more than the first node's disk holds, which succeeds only if another node takes
@@ -232,28 +204,14 @@ fn leading(io: Io, test: &str) {
     }
     // Poll, because the node retries its write periodically and does not report a full disk
     // meanwhile.
-    await_status(&cluster, |said| {
-        said.contains("\"role\":\"follower\"") && said.contains("\"storage\":\"full\"")
+    cluster.await_status(|status| {
+        status.to_string().contains("\"role\":\"follower\"") && status["storage"] == "full"
     });
 
     drop(ballast);
     let sum = read(&mut client, 0);
     assert!(sum >= acknowledged, "{sum} of {acknowledged}");
-    let until = SystemClock.now().plus(PATIENCE_NS);
-    loop {
-        let local = client
-            .read_local(NodeId(1), GroupId(0), READ, Vec::new())
-            .expect("it answers");
-        if number(&local) >= sum {
-            break;
-        }
-        assert!(
-            SystemClock.now() < until,
-            "it catches up: {}",
-            number(&local)
-        );
-        std::thread::yield_now();
-    }
+    await_sum(&mut client, 1, 0, sum);
 }
 
 /// Mounts a file system that cannot preallocate, and returns its path. Like a copy-on-write file
@@ -272,8 +230,7 @@ fn unreserved(place: &Path) -> Option<PathBuf> {
 #[test]
 fn accounts_whose_disk_fills_up_go_on_in_memory() {
     const CHUNK_BYTES: usize = 8 << 20;
-    let name = "full_disks::accounts_whose_disk_fills_up_go_on_in_memory";
-    let Some(folder) = small_disk(name, DISK_MIB).and_then(|place| unreserved(&place)) else {
+    let Some(folder) = small_disk(DISK_MIB).and_then(|place| unreserved(&place)) else {
         return;
     };
     let source = engine::spill::source(&folder).expect("it has unnamed files");
@@ -293,44 +250,8 @@ fn accounts_whose_disk_fills_up_go_on_in_memory() {
     );
 }
 
-mod glommio {
-    #[test]
-    fn a_node_starts_on_a_full_disk() {
-        let name = "full_disks::glommio::a_node_starts_on_a_full_disk";
-        super::restarted(engine::Io::Glommio, name);
-    }
-
-    #[test]
-    fn a_full_disk_refuses_by_name_and_recovers_without_a_restart() {
-        let name =
-            "full_disks::glommio::a_full_disk_refuses_by_name_and_recovers_without_a_restart";
-        super::alone(engine::Io::Glommio, name);
-    }
-
-    #[test]
-    fn a_leader_with_a_full_disk_hands_over_and_catches_up_when_there_is_room() {
-        let name = "full_disks::glommio::a_leader_with_a_full_disk_hands_over_and_catches_up_when_there_is_room";
-        super::leading(engine::Io::Glommio, name);
-    }
-}
-
-mod threads {
-    #[test]
-    fn a_node_starts_on_a_full_disk() {
-        let name = "full_disks::threads::a_node_starts_on_a_full_disk";
-        super::restarted(engine::Io::Threads, name);
-    }
-
-    #[test]
-    fn a_full_disk_refuses_by_name_and_recovers_without_a_restart() {
-        let name =
-            "full_disks::threads::a_full_disk_refuses_by_name_and_recovers_without_a_restart";
-        super::alone(engine::Io::Threads, name);
-    }
-
-    #[test]
-    fn a_leader_with_a_full_disk_hands_over_and_catches_up_when_there_is_room() {
-        let name = "full_disks::threads::a_leader_with_a_full_disk_hands_over_and_catches_up_when_there_is_room";
-        super::leading(engine::Io::Threads, name);
-    }
+on_both_drivers! {
+    a_full_disk_refuses_by_name_and_recovers_without_a_restart
+    a_node_starts_on_a_full_disk
+    a_leader_with_a_full_disk_hands_over_and_catches_up_when_there_is_room
 }

@@ -9,24 +9,26 @@ mod leaders;
 mod sessions;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 
 use engine::gateway::GatewayOptions;
-use engine::{FormatOptions, Io, Layout, Node, Options, format};
-use tempfile::TempDir;
+use engine::{Client, Io, LedgerClient, Options};
+use ledger::status::CreateResult;
 
-use crate::gateway::caller::CLUSTER;
+use crate::cluster::{Cluster, small_layout};
 use crate::machines::bank;
-use crate::ports::{free_address, free_nodes};
+use crate::ports::free_address;
+
+/// The status of an event that was created.
+pub(crate) const CREATED: u32 = u32::MAX;
+
+pub(crate) fn statuses(results: &[CreateResult]) -> Vec<u32> {
+    results.iter().map(|result| result.status.get()).collect()
+}
 
 /// A test cluster in this process, in which every node has a gateway.
 pub(crate) struct Bank {
-    pub(crate) layout: Layout,
-    folders: Vec<TempDir>,
-    nodes: Vec<Option<Node>>,
+    cluster: Cluster,
     gateways: Vec<SocketAddr>,
-    io: Io,
-    election_timeout_ms: u64,
 }
 
 impl Bank {
@@ -42,51 +44,35 @@ impl Bank {
         cores: u16,
         groups: u64,
     ) -> Self {
-        let mut layout = Layout::new(CLUSTER, free_nodes(nodes, cores), cores, groups);
-        layout.segment_bytes = 4 << 20;
+        let mut layout = small_layout(nodes, cores, groups);
         layout.limits.accounts_max = 10_000;
         layout.limits.transfers_max = 100_000;
-        let places = 0..layout.nodes.len();
-        let mut bank = Self {
-            folders: places
-                .clone()
-                .map(|_| tempfile::tempdir().expect("a temporary folder"))
-                .collect(),
-            nodes: places.clone().map(|_| None).collect(),
-            gateways: places.clone().map(|_| free_address(1)).collect(),
-            layout,
-            io,
-            election_timeout_ms,
-        };
-        for place in places {
-            let options = FormatOptions::new(bank.layout.clone(), bank.layout.nodes[place].id);
-            format(&bank.dir(place), &options).expect("an empty folder");
-            bank.start(place);
-        }
-        bank
+        let mut cluster = Cluster::new(io, layout, None, bank);
+        cluster.options.election_timeout_ms = election_timeout_ms;
+        let gateways = (0..nodes).map(|_| free_address(1)).collect();
+        let mut opened = Self { cluster, gateways };
+        (0..nodes as usize).for_each(|index| opened.start(index));
+        opened
     }
 
-    fn dir(&self, place: usize) -> PathBuf {
-        self.folders[place].path().join("node")
+    pub(crate) fn start(&mut self, index: usize) {
+        self.cluster.options.tigerbeetle = Some(GatewayOptions {
+            address: self.gateways[index],
+            anywhere: false,
+        });
+        self.cluster.start(index as u32 + 1);
     }
 
-    pub(crate) fn start(&mut self, place: usize) {
-        let options = Options {
-            io: self.io,
-            election_timeout_ms: self.election_timeout_ms,
-            tigerbeetle: Some(GatewayOptions {
-                address: self.gateways[place],
-                anywhere: false,
-            }),
-            ..Options::default()
-        };
-        let node = Node::start(&self.dir(place), &options, bank).expect("the node starts");
-        self.nodes[place] = Some(node);
+    pub(crate) fn stop(&mut self, index: usize) {
+        self.cluster.stop(index as u32 + 1);
     }
 
-    pub(crate) fn stop(&mut self, place: usize) {
-        let node = self.nodes[place].take().expect("it runs");
-        node.stop().expect("it stops in order");
+    pub(crate) fn connect(&self) -> LedgerClient {
+        LedgerClient::connect(self.cluster(), &self.addresses()).expect("it answers")
+    }
+
+    pub(crate) fn group_client(&self, identity: u128) -> Client {
+        Client::new(self.cluster.layout.clone(), identity)
     }
 
     pub(crate) fn gateway(&self, place: usize) -> SocketAddr {
@@ -94,17 +80,18 @@ impl Bank {
     }
 
     pub(crate) fn cluster(&self) -> u64 {
-        self.layout.cluster
+        self.cluster.layout.cluster
     }
 
     /// Returns the address of each node's core 0.
     pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
-        self.layout.nodes.iter().map(|node| node.address).collect()
+        let nodes = self.cluster.layout.nodes.iter();
+        nodes.map(|node| node.address).collect()
     }
 
     /// Returns a counter of a node's gateway, by name.
     pub(crate) fn count(&self, place: usize, name: &str) -> u64 {
-        let node = self.nodes[place].as_ref().expect("it runs");
+        let node = self.cluster.nodes[place].as_ref().expect("it runs");
         let report = node
             .gateway()
             .expect("it has a gateway")

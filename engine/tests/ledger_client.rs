@@ -10,7 +10,6 @@ use ledger::capacity::Capacity;
 use ledger::filter::{AccountFilter, QueryFilter};
 use ledger::instruction::operation::GET_LIMITS;
 use ledger::period::{Moment, SumsFilter};
-use ledger::status::CreateResult;
 use ledger::transfer::Transfer;
 use net::client::ClientError;
 use net::refusal::Refusal;
@@ -18,15 +17,10 @@ use net::session::SessionError;
 use net::tigerbeetle::message::Reason;
 use zerocopy::{FromBytes, FromZeros};
 
-use crate::gateway::Bank;
+use crate::cluster::{Cluster, small_layout};
 use crate::gateway::caller::{account, transfer};
+use crate::gateway::{Bank, CREATED, statuses};
 use crate::ports::free_nodes;
-
-const CREATED: u32 = u32::MAX;
-
-fn statuses(results: &[CreateResult]) -> Vec<u32> {
-    results.iter().map(|result| result.status.get()).collect()
-}
 
 fn create_accounts(client: &LedgerClient, accounts: &[Account]) -> Vec<u32> {
     let pending = client.create_accounts(accounts).expect("there is room");
@@ -53,7 +47,7 @@ fn moment(account: u128, timestamp: u64) -> Moment {
 #[test]
 fn balances_of_the_past_and_sums_come_from_the_accounts_group() {
     let bank = Bank::open(Io::Threads, 1, 1, 3);
-    let client = LedgerClient::connect(bank.cluster(), &bank.addresses()).expect("it answers");
+    let client = bank.connect();
     let accounts = [account(1, 1), account(2, 1), account(3, 2), account(4, 2)];
     assert_eq!(create_accounts(&client, &accounts), [CREATED; 4]);
     let pay = |id, ledger, from| {
@@ -98,7 +92,7 @@ fn balances_of_the_past_and_sums_come_from_the_accounts_group() {
 #[test]
 fn calls_that_wait_together_share_no_request_that_is_too_much() {
     let bank = Bank::open(Io::Threads, 1, 1, 1);
-    let client = LedgerClient::connect(bank.cluster(), &bank.addresses()).expect("it answers");
+    let client = bank.connect();
     assert_eq!(create_accounts(&client, &[account(1, 1)]), [CREATED]);
     let moments = vec![moment(1, 0); 200];
     let pending: Vec<_> = (0..20)
@@ -112,7 +106,7 @@ fn calls_that_wait_together_share_no_request_that_is_too_much() {
 #[test]
 fn every_call_waited_for_and_awaited() {
     let bank = Bank::open(Io::Threads, 1, 2, 3);
-    let client = LedgerClient::connect(bank.cluster(), &bank.addresses()).expect("it answers");
+    let client = bank.connect();
     let mut accounts = [account(1, 1), account(2, 1), account(3, 2), account(4, 2)];
     accounts[0].flags = ledger::account::AccountFlags::HISTORY.0.into();
     assert_eq!(create_accounts(&client, &accounts), [CREATED; 4]);
@@ -168,7 +162,7 @@ fn every_call_waited_for_and_awaited() {
 #[test]
 fn an_account_cannot_be_created_again_in_another_group() {
     let bank = Bank::open(Io::Threads, 1, 1, 3);
-    let client = LedgerClient::connect(bank.cluster(), &bank.addresses()).expect("it answers");
+    let client = bank.connect();
     let taken = ledger::status::CreateAccountStatus::ExistsWithDifferentLedger.number();
     assert_eq!(create_accounts(&client, &[account(505, 2)]), [CREATED]);
     let again = [account(505, 1), account(6, 2), account(6, 3), account(7, 3)];
@@ -190,7 +184,7 @@ fn an_account_cannot_be_created_again_in_another_group() {
 #[test]
 fn of_clients_that_race_for_an_account_id_exactly_one_creates_it() {
     let bank = Bank::open(Io::Threads, 1, 1, 3);
-    let connect = |_| LedgerClient::connect(bank.cluster(), &bank.addresses()).expect("it answers");
+    let connect = |_| bank.connect();
     let clients = [1, 2, 3].map(connect);
     let taken = ledger::status::CreateAccountStatus::ExistsWithDifferentLedger.number();
     // Single accounts, and batches that begin with a trial.
@@ -220,14 +214,14 @@ fn of_clients_that_race_for_an_account_id_exactly_one_creates_it() {
 #[test]
 fn accounts_of_many_calls_are_created_at_once_and_refused_ones_leave_no_rows() {
     let bank = Bank::open(Io::Threads, 1, 1, 3);
-    let client = LedgerClient::connect(bank.cluster(), &bank.addresses()).expect("it answers");
+    let client = bank.connect();
     let create_all = |of: &dyn Fn(u128) -> Account| {
         let calls = (1..=200).map(|id| client.create_accounts(&[of(id)]).expect("there is room"));
         let calls = Vec::from_iter(calls).into_iter();
         Vec::from_iter(calls.flat_map(|call| statuses(&call.wait().expect("an answer"))))
     };
     let rows = || {
-        let mut plain = engine::Client::new(bank.layout.clone(), 7);
+        let mut plain = bank.group_client(7);
         let limits =
             (0..3).map(|group| plain.request(engine::GroupId(group), GET_LIMITS, Vec::new()));
         let used = |reply: Result<bytes::Bytes, _>| {
@@ -258,7 +252,7 @@ fn accounts_of_many_calls_are_created_at_once_and_refused_ones_leave_no_rows() {
 #[test]
 fn small_calls_of_many_threads_share_requests() {
     let bank = Bank::open(Io::Threads, 1, 1, 1);
-    let client = LedgerClient::connect(bank.cluster(), &bank.addresses()).expect("it answers");
+    let client = bank.connect();
     assert_eq!(
         create_accounts(&client, &[account(1, 1), account(2, 1)]),
         [CREATED; 2]
@@ -384,25 +378,16 @@ fn who_comes_to_the_wrong_place_is_told_which() {
 
 #[test]
 fn a_ledger_without_sessions_is_named_at_once() {
-    let address = crate::ports::free_address(1);
-    let mut layout = engine::Layout::new(5, vec![engine::NodeAddress { id: 1, address }], 1, 1);
-    layout.segment_bytes = 4 << 20;
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let dir = folder.path().join("node");
-    let options = engine::FormatOptions::new(layout, 1);
-    engine::format(&dir, &options).expect("an empty folder");
-    let options = engine::Options {
-        io: Io::Threads,
-        ..engine::Options::default()
-    };
     let limits = ledger::limits::Limits {
         accounts_max: 100,
         transfers_max: 100,
         ..ledger::limits::Limits::default()
     };
     let bare = move |_, _| ledger::ledger::Ledger::new(limits).expect("small limits");
-    let node = engine::Node::start(&dir, &options, bare).expect("the node starts");
-    let client = LedgerClient::connect(5, &[address]).expect("it answers");
+    let mut cluster = Cluster::new(Io::Threads, small_layout(1, 1, 1), None, bare);
+    cluster.start(1);
+    let (number, address) = (cluster.layout.cluster, cluster.layout.nodes[0].address);
+    let client = LedgerClient::connect(number, &[address]).expect("it answers");
     for _ in 0..3 {
         let pending = client.create_accounts(&[account(1, 1)]).expect("room");
         let refused = pending.wait().expect_err("it has no sessions");
@@ -413,20 +398,20 @@ fn a_ledger_without_sessions_is_named_at_once() {
         assert!(refused.to_string().contains("with_sessions"), "{refused}");
     }
     drop(client);
-    node.stop().expect("it stops in order");
+    cluster.stop(1);
 }
 
 #[test]
 fn a_quiet_client_finds_its_way_back() {
     let bank = Bank::open(Io::Threads, 1, 1, 1);
-    let client = LedgerClient::connect(bank.cluster(), &bank.addresses()).expect("it answers");
+    let client = bank.connect();
     assert_eq!(
         create_accounts(&client, &[account(1, 1), account(2, 1)]),
         [CREATED; 2]
     );
     // Other clients register enough sessions to evict those of the idle client.
     for _ in 0..shard::limits::SESSIONS_MAX / 4 + 4 {
-        let other = LedgerClient::connect(bank.cluster(), &bank.addresses()).expect("it answers");
+        let other = bank.connect();
         let found = other.lookup_accounts(&[1]).expect("room").wait();
         assert_eq!(found.expect("an answer").len(), 1);
     }
@@ -436,7 +421,7 @@ fn a_quiet_client_finds_its_way_back() {
 
 fn leaders_that_stop_lose_and_double_nothing(io: Io) {
     let mut bank = Bank::open(io, 3, 1, 2);
-    let client = LedgerClient::connect(bank.cluster(), &bank.addresses()).expect("they answer");
+    let client = bank.connect();
     let accounts = [account(1, 1), account(2, 1), account(3, 2), account(4, 2)];
     assert_eq!(create_accounts(&client, &accounts), [CREATED; 4]);
     let mut count = 0;
@@ -468,12 +453,6 @@ fn leaders_that_stop_lose_and_double_nothing(io: Io) {
     assert_eq!(moved, (count, count));
 }
 
-#[test]
-fn leaders_that_stop_lose_and_double_nothing_over_threads() {
-    leaders_that_stop_lose_and_double_nothing(Io::Threads);
-}
-
-#[test]
-fn leaders_that_stop_lose_and_double_nothing_over_glommio() {
-    leaders_that_stop_lose_and_double_nothing(Io::Glommio);
+on_both_drivers! {
+    leaders_that_stop_lose_and_double_nothing
 }

@@ -1,10 +1,22 @@
 //! Integration tests of the engine: both drivers with an echo shard, data folders, and complete
 //! clusters in one process.
 
-mod asking;
+/// Runs each test under each driver.
+macro_rules! on_both_drivers {
+    ($($name:ident)*) => {
+        mod glommio {
+            $(#[test] fn $name() { super::$name(engine::config::Io::Glommio); })*
+        }
+        mod threads {
+            $(#[test] fn $name() { super::$name(engine::config::Io::Threads); })*
+        }
+    };
+}
+
 mod bad_streams;
 mod choices;
 mod client_log;
+mod cluster;
 mod clusters;
 mod counter;
 mod credit_limits;

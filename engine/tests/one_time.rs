@@ -13,6 +13,8 @@ use engine::{
 };
 use ledger::instruction::operation::CLOSE_TIME;
 
+use crate::cluster::wait_until;
+use crate::counter::number;
 use crate::ports::free_nodes;
 
 const MONTH_NS: u64 = 30 * 86_400 * 1_000_000_000;
@@ -60,14 +62,10 @@ fn groups_of_other_cores_and_nodes_follow_one_that_is_ahead() {
     };
     let _nodes = [1, 2, 3].map(start);
     let mut client = Client::new(layout.clone(), 1);
-    let deadline = SystemClock.now().plus(100_000_000_000);
-    let mut time = || {
-        let told = client.request(GroupId(1), 1, vec![0]).expect("an answer");
-        u64::from_le_bytes(told[..].try_into().expect("eight bytes"))
-    };
-    while time() < ahead {
-        assert!(SystemClock.now() < deadline, "group 1 stays behind");
-    }
+    wait_until("group 1 follows", || {
+        let reply = client.request(GroupId(1), 1, vec![0]).expect("an answer");
+        number(&reply) >= ahead
+    });
 }
 
 #[test]
@@ -123,11 +121,9 @@ fn chains_keep_their_order_and_moments_go_on_when_one_group_is_a_month_ahead() {
     let [decided, posted] = [0, 1].map(|nth| results[nth].timestamp.get());
     assert!(SystemClock.wall() + MONTH_NS / 2 < decided && decided < posted);
 
-    let deadline = SystemClock.now().plus(100_000_000_000);
-    while newest_moment(&store) < Some(posted) {
-        assert!(SystemClock.now() < deadline, "no moment has the chain");
-        std::thread::park_timeout(Duration::from_millis(20));
-    }
+    wait_until("a restore point has the chain", || {
+        newest_moment(&store) >= Some(posted)
+    });
 }
 
 fn newest_moment(store: &Path) -> Option<u64> {

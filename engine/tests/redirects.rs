@@ -13,7 +13,8 @@ use net::pool::Pool;
 use net::request::{ReplyHead, RequestHead, Status};
 use net::transport::Outgoing;
 
-use crate::bad_streams::{CLUSTER, bytes_of};
+use crate::bad_streams::bytes_of;
+use crate::gateway::caller::CLUSTER;
 
 /// Starts a mock of a node that believes `leader` to lead, and accepts requests if that is itself.
 fn mock(id: u32, leader: u32) -> NodeAddress {

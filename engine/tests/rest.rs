@@ -41,24 +41,7 @@ fn a_busy_core_does_not_sleep(io: Io) {
     alone.stop();
 }
 
-mod glommio {
-    #[test]
-    fn an_idle_core_takes_no_turns() {
-        super::an_idle_core_takes_no_turns(super::Io::Glommio);
-    }
-    #[test]
-    fn a_busy_core_does_not_sleep() {
-        super::a_busy_core_does_not_sleep(super::Io::Glommio);
-    }
-}
-
-mod threads {
-    #[test]
-    fn an_idle_core_takes_no_turns() {
-        super::an_idle_core_takes_no_turns(super::Io::Threads);
-    }
-    #[test]
-    fn a_busy_core_does_not_sleep() {
-        super::a_busy_core_does_not_sleep(super::Io::Threads);
-    }
+on_both_drivers! {
+    an_idle_core_takes_no_turns
+    a_busy_core_does_not_sleep
 }

@@ -5,12 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use engine::clock::SystemClock;
-use engine::{
-    Admission, Client, Command, FormatOptions, GroupId, Index, Io, Layout, Node, Options,
-    QuerySlice, Refusal, StateMachine, format,
-};
+use engine::{Admission, Command, GroupId, Index, Io, QuerySlice, Refusal, StateMachine};
 
-use crate::ports::free_nodes;
+use crate::cluster::{Cluster, small_layout};
 
 /// The time that a read takes, in nanoseconds. An attempt lasts a quarter of the client's patience.
 const READ_NS: u64 = 2_500_000_000;
@@ -43,19 +40,13 @@ impl StateMachine for Slow {
 
 #[test]
 fn a_read_that_outlasts_an_attempt_is_begun_once() {
-    let dir = tempfile::tempdir().expect("a folder");
-    let (layout, begun) = (Layout::new(9, free_nodes(3, 1), 1, 1), Arc::default());
-    let start = |id: u32| {
-        let (path, begun) = (dir.path().join(id.to_string()), Arc::clone(&begun));
-        format(&path, &FormatOptions::new(layout.clone(), id)).expect("a new folder");
-        let options = Options {
-            io: Io::Threads,
-            ..Options::default()
-        };
-        Node::start(&path, &options, move |_, _| Slow(Arc::clone(&begun))).expect("formatted")
-    };
-    let _nodes = [1, 2, 3].map(start);
-    let mut client = Client::new(layout.clone(), 1);
+    let begun = Arc::new(AtomicU64::new(0));
+    let counter = Arc::clone(&begun);
+    let machine = move |_, _| Slow(Arc::clone(&counter));
+    let mut cluster = Cluster::new(Io::Threads, small_layout(3, 1, 1), None, machine);
+    cluster.options.election_timeout_ms = engine::Options::default().election_timeout_ms;
+    cluster.start_all();
+    let mut client = cluster.client(1);
     client.set_patience(10 * PATIENCE);
     client.request(GroupId(0), 0, vec![0]).expect("a leader");
     client.set_patience(PATIENCE);

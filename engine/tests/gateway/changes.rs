@@ -11,10 +11,9 @@ use ledger::transfer::{Transfer, TransferFlags};
 use net::tigerbeetle::operation::GET_CHANGE_EVENTS;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
-use crate::gateway::Bank;
+use crate::cluster::wait_until;
 use crate::gateway::caller::{Caller, account, transfer};
-
-const CREATED: u32 = u32::MAX;
+use crate::gateway::{Bank, CREATED};
 
 fn changes(caller: &mut Caller, timestamp_min: u64, limit: u32) -> Vec<ChangeEvent> {
     let mut filter = ChangeEventsFilter::new_zeroed();
@@ -45,7 +44,7 @@ fn three_groups() -> (Bank, Caller) {
         .collect();
     assert_eq!(caller.create_accounts(&accounts), [CREATED; 6]);
     // A group accepts `CLOSE_TIME` only once all nodes have confirmed that they support it.
-    let mut client = engine::Client::new(bank.layout.clone(), 9);
+    let mut client = bank.group_client(9);
     for group in (0..3).map(engine::GroupId) {
         while client.request(group, CLOSE_TIME, vec![0; 8]).is_err() {
             caller.create_accounts(&accounts);
@@ -141,13 +140,8 @@ fn every_kind_of_change_is_told_in_order_with_the_balances_after_it() {
     ];
     assert_eq!(caller.create_transfers(&events), [CREATED; 6]);
     // Without any writes, the last reservation still expires.
-    let deadline = engine::clock::SystemClock.now().plus(100_000_000_000);
-    let mut told = changes(&mut caller, 0, 100);
-    while told.len() < 7 {
-        assert!(engine::clock::SystemClock.now() < deadline, "it expires");
-        std::thread::park_timeout(std::time::Duration::from_millis(20));
-        told = changes(&mut caller, 0, 100);
-    }
+    wait_until("it expires", || changes(&mut caller, 0, 100).len() >= 7);
+    let told = changes(&mut caller, 0, 100);
     let kinds: Vec<(u128, u8)> = told
         .iter()
         .map(|change| (change.transfer_id.get(), change.kind))

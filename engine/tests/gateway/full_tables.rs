@@ -13,10 +13,8 @@ use raft::state_machine::{Asker, Command, StateMachine};
 use shard::sessions;
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::gateway::Bank;
 use crate::gateway::caller::{Caller, account, batch, statuses};
-
-const CREATED: u32 = u32::MAX;
+use crate::gateway::{Bank, CREATED};
 
 #[test]
 fn requests_wait_whole_at_a_full_table_until_its_limit_is_raised() {
@@ -27,7 +25,7 @@ fn requests_wait_whole_at_a_full_table_until_its_limit_is_raised() {
         let accounts: Vec<_> = (first..first + 8000).map(|id| account(id, 1)).collect();
         caller.send(&caller.bytes_of(1, CREATE_ACCOUNTS, &batch(accounts.as_bytes(), 128)));
     }
-    let mut operator = engine::Client::new(bank.layout.clone(), 3);
+    let mut operator = bank.group_client(3);
     let mut raise = |accounts: u64| {
         let most = TableRows {
             accounts: accounts.into(),

@@ -3,7 +3,6 @@
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
 
 use engine::Io;
 use engine::gateway::limits::{
@@ -15,10 +14,9 @@ use shard::limits::SESSIONS_MAX;
 use socket2::{Domain, Socket, Type};
 use zerocopy::{FromZeros, IntoBytes};
 
-use crate::gateway::Bank;
+use crate::cluster::wait_until;
 use crate::gateway::caller::{Caller, account, batch, transfer};
-
-const CREATED: u32 = u32::MAX;
+use crate::gateway::{Bank, CREATED};
 
 /// Starts a one-node cluster, and returns it with a registered client that has created two
 /// accounts.
@@ -30,20 +28,6 @@ fn bank_with_customer() -> (Bank, Caller) {
         [CREATED; 2]
     );
     (bank, customer)
-}
-
-/// Pauses between the polls of a condition, and fails the test after two minutes.
-#[derive(Default)]
-struct Patience {
-    looks: u32,
-}
-
-impl Patience {
-    fn wait(&mut self, what: &str) {
-        self.looks += 1;
-        assert!(self.looks < 6000, "in two minutes: {what}");
-        std::thread::park_timeout(Duration::from_millis(20));
-    }
 }
 
 fn is_served(customer: &mut Caller, id: u128) {
@@ -201,10 +185,9 @@ fn a_flood_of_sessions_from_one_address_ends_nobody_elses() {
     }
     // Wait until the admitted registrations are answered. They are more than a group's session
     // table holds.
-    let mut patience = Patience::default();
-    while bank.count(0, "replies") < 1 + REGISTERS_PER_ORIGIN || bank.count(0, "flooded") == 0 {
-        patience.wait("the flood was let in up to its bound");
-    }
+    wait_until("the flood was let in up to its bound", || {
+        bank.count(0, "replies") > REGISTERS_PER_ORIGIN && bank.count(0, "flooded") > 0
+    });
     // The customer's session must survive, although it has been idle for longer than all the new
     // ones.
     is_served(&mut customer, 1);
@@ -261,22 +244,15 @@ fn a_client_that_reads_nothing_loses_its_connection() {
     filter.limit = 8189.into();
     let body = batch(filter.as_bytes(), 64);
     let mut hostile = Caller::registered(bank.gateway(0), 80);
-    let mut patience = Patience::default();
-    // Each reply has a megabyte, and none is read.
-    for number in 1.. {
-        if bank.count(0, "slow") > 0 {
-            break;
-        }
+    let (mut number, is_counted) = (0, || bank.count(0, "slow") > 0);
+    // Each reply has a megabyte, and none is read. The gateway reads the next request only when it has
+    // answered the last one.
+    wait_until("a client that reads nothing is disconnected", || {
+        number += 1;
         let bytes = hostile.bytes_of(number, QUERY_ACCOUNTS, &body);
-        if hostile.stream.write_all(&bytes).is_err() {
-            break;
-        }
-        // One request is in flight at a time: the next is read when it is answered.
-        patience.wait("a client that reads nothing is disconnected");
-    }
-    while bank.count(0, "slow") == 0 {
-        patience.wait("a client that reads nothing is counted");
-    }
+        is_counted() || hostile.stream.write_all(&bytes).is_err()
+    });
+    wait_until("a client that reads nothing is counted", is_counted);
     assert_eq!(bank.count(0, "slow"), 1);
     is_served(&mut customer, 1);
 }
@@ -291,10 +267,9 @@ fn a_flood_is_answered_or_dropped_and_bounded() {
         let bytes = hostile.bytes_of(0, REGISTER, &[0; 256]);
         hostile.send(&bytes);
     }
-    let mut patience = Patience::default();
-    while bank.count(0, "ignored") < u64::from(REGISTERS_PER_CONNECTION) {
-        patience.wait("what is beyond a connection's share is dropped");
-    }
+    wait_until("what is beyond a connection's share is dropped", || {
+        bank.count(0, "ignored") >= u64::from(REGISTERS_PER_CONNECTION)
+    });
     is_served(&mut customer, 1);
     assert_eq!(
         bank.count(0, "ignored"),

@@ -4,29 +4,25 @@
 use std::time::Duration;
 
 use engine::Io;
-use engine::clock::SystemClock;
 use ledger::filter::QueryFilter;
 use net::tigerbeetle::operation::{CREATE_TRANSFERS, QUERY_ACCOUNTS};
 use zerocopy::{FromZeros, IntoBytes};
 
-use crate::gateway::Bank;
+use crate::cluster::wait_until;
 use crate::gateway::caller::{Caller, account, batch, statuses, transfer};
+use crate::gateway::{Bank, CREATED};
 
-const CREATED: u32 = u32::MAX;
 const EXISTS: u32 = 46;
 
 /// Returns the index of the node that leads group 0, according to the view in a gateway's pong.
 fn leader(bank: &Bank, asked: usize) -> usize {
     let mut caller = Caller::connect(bank.gateway(asked), 1);
-    let deadline = SystemClock.now().plus(60_000_000_000);
-    while SystemClock.now() < deadline {
-        let view = caller.ping().envelope.view;
-        if view != 0 {
-            return view as usize % 3;
-        }
-        std::thread::park_timeout(Duration::from_millis(10));
-    }
-    panic!("nobody leads");
+    let mut view = 0;
+    wait_until("a node leads", || {
+        view = caller.ping().envelope.view;
+        view != 0
+    });
+    view as usize % 3
 }
 
 #[test]
@@ -95,11 +91,9 @@ fn a_query_that_reaches_all_gateways_is_executed_by_one() {
     let counts = || [0, 1, 2].map(|at| ["replies", "ignored"].map(|name| bank.count(at, name)));
     let before = counts();
     copies.iter_mut().for_each(|copy| copy.send(&bytes));
-    let deadline = SystemClock.now().plus(60_000_000_000);
-    while counts().iter().zip(&before).any(|(now, then)| now == then) {
-        assert!(SystemClock.now() < deadline, "a gateway has not decided");
-        std::thread::park_timeout(Duration::from_millis(10));
-    }
+    wait_until("every gateway has decided", || {
+        counts().iter().zip(&before).all(|(now, then)| now != then)
+    });
     let replied = (0..3).filter(|&at| counts()[at][0] > before[at][0]);
     let [place] = replied.collect::<Vec<usize>>()[..] else {
         panic!("{before:?}, and then {:?}", counts());
@@ -123,16 +117,6 @@ fn a_leader_that_stops_hands_over_first(io: Io) {
     );
     bank.stop(leads);
     assert_eq!(caller.create_transfers(&[transfer(1, 1, 1, 2)]), [CREATED]);
-}
-
-#[test]
-fn a_leader_that_stops_hands_over_first_over_threads() {
-    a_leader_that_stops_hands_over_first(Io::Threads);
-}
-
-#[test]
-fn a_leader_that_stops_hands_over_first_over_glommio() {
-    a_leader_that_stops_hands_over_first(Io::Glommio);
 }
 
 fn a_leader_that_stops_loses_and_doubles_nothing(io: Io) {
@@ -163,12 +147,7 @@ fn a_leader_that_stops_loses_and_doubles_nothing(io: Io) {
     assert_eq!(caller.balance(4), (0, 3));
 }
 
-#[test]
-fn a_leader_that_stops_loses_and_doubles_nothing_over_threads() {
-    a_leader_that_stops_loses_and_doubles_nothing(Io::Threads);
-}
-
-#[test]
-fn a_leader_that_stops_loses_and_doubles_nothing_over_glommio() {
-    a_leader_that_stops_loses_and_doubles_nothing(Io::Glommio);
+on_both_drivers! {
+    a_leader_that_stops_hands_over_first
+    a_leader_that_stops_loses_and_doubles_nothing
 }

@@ -12,10 +12,8 @@ use net::tigerbeetle::operation::{
 };
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
-use crate::gateway::Bank;
 use crate::gateway::caller::{Caller, account, batch, statuses, transfer};
-
-const CREATED: u32 = u32::MAX;
+use crate::gateway::{Bank, CREATED};
 
 fn money_moves(io: Io) {
     let bank = Bank::open(io, 1, 2, 3);
@@ -58,14 +56,8 @@ fn money_moves(io: Io) {
     assert_eq!(found.len(), 4 * 128, "three of all groups, and the trailer");
 }
 
-#[test]
-fn money_moves_over_threads() {
-    money_moves(Io::Threads);
-}
-
-#[test]
-fn money_moves_over_glommio() {
-    money_moves(Io::Glommio);
+on_both_drivers! {
+    money_moves
 }
 
 #[test]
