@@ -203,7 +203,7 @@ impl Start<'_> {
         let (node, notices) = (folder.node(), writer.notices());
         counters.tell_to(notices.clone());
         writer.is_of(node);
-        let plan = Plan::new(dir, (folder.layout(), node), options, addresses, &security)?;
+        let plan = Plan::new(dir, folder.layout(), node, options, addresses, &security)?;
         let (addresses, layout, listen) = (plan.addresses, &plan.layout, plan.listen);
         security.check(dir, layout, node)?;
         tell_start(&notices, layout, listen, options, dir);

@@ -130,5 +130,5 @@ pub fn format_joining_with_origin(
             names = names.with_node(node.id, name);
         }
     }
-    crate::storage::log::format_among(dir, &options, &names, (founders, origin))
+    crate::storage::log::format_among(dir, &options, &names, founders, origin)
 }

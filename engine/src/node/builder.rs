@@ -115,16 +115,15 @@ impl NodeBuilder {
         let archive_threads =
             (0..layout.cores).map(|core| ArchiveThread::of_core(core, slice::ask));
         let archive_threads: Vec<_> = archive_threads.collect::<Result<_, _>>().map_err(failed)?;
-        let cold = (options.history.as_ref()).and_then(|all| Some((all, all.cold.as_ref()?)));
         let (keys, reception) = (security.keys().cloned(), security.reception());
         if security.tls().is_some() || security.region().is_some() {
             forbid_core_dumps();
         }
         let (own, is_optional) = (keys.as_ref(), security.stores_clear);
         let encryption = NodeEncryption::start(own, cold_keys.clone(), is_optional)?;
-        let offload_threads = cold.map(|(history, cold)| {
-            let stores = (cold, old_history.previous_store.as_deref());
-            OffloadThread::start_all(history, stores, own, cold_keys, (dir, &layout), &notices)
+        let offload_threads = options.history.as_ref().map(|archive| {
+            let previous = old_history.previous_store.as_deref();
+            OffloadThread::start_all(archive, previous, own, cold_keys, dir, &layout, &notices)
         });
         let offload_threads = offload_threads.transpose()?.unwrap_or_default();
         let (counters, newest_time) = (Arc::<Counters>::default(), Arc::default());

@@ -18,7 +18,7 @@ use crate::node::NodeBuilder;
 use crate::node::security::Security;
 use crate::runtime::{cpus, driver};
 use crate::service::gateway::GatewaySecurity;
-use crate::service::region::abroad::Abroad;
+use crate::service::region::remote::Abroad;
 use crate::storage::folder::{self, Folder};
 use crate::storage::keys::{self, FolderKeys, KeysError, Provider};
 use crate::storage::offload_thread;
@@ -39,7 +39,8 @@ impl Plan {
     /// Validates the settings against the folder's layout, and changes nothing.
     pub(super) fn new(
         dir: &Path,
-        (layout, node): (&Layout, NodeId),
+        layout: &Layout,
+        node: NodeId,
         options: &Options,
         addresses: Addresses,
         security: &Security,
@@ -70,7 +71,7 @@ impl NodeBuilder {
         let formatted = Folder::peek(dir, options.cluster)?;
         let node = NodeId(folder::owner(dir)?.1);
         let addresses = self.addresses.clone();
-        let plan = Plan::new(dir, (&formatted, node), options, addresses, security)?;
+        let plan = Plan::new(dir, &formatted, node, options, addresses, security)?;
         let layout = plan.layout;
         security.check_certificate(dir, &layout, node)?;
         match provider {

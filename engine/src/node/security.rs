@@ -26,7 +26,7 @@ use crate::network::tls::Tls;
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::{GatewayOptions, GatewaySecurity};
 use crate::service::region::Region;
-use crate::service::region::abroad::Abroad;
+use crate::service::region::remote::Abroad;
 use crate::storage::keys::FolderKeys;
 use crate::telemetry::backup::BackupAge;
 use crate::telemetry::notices::{Notices, Severity};

@@ -114,7 +114,7 @@ impl Rebuilding {
                     let has_looked = !cause.is::<EmptyStore>();
                     self.node
                         .age
-                        .not_rebuilt((group, chapter), &cause.to_string(), has_looked);
+                        .not_rebuilt(group, chapter, &cause.to_string(), has_looked);
                 }
                 tried.insert(group, (chapter, SystemClock.now().0 + pause, pause));
             }
@@ -224,8 +224,8 @@ impl Attempt<'_> {
         let mut wanted = self.watch.run(&mut self.own, listed)??;
         wanted.insert(chapter);
         let (mut wanted, node) = (Vec::from_iter(wanted), &rebuilding.node);
-        let history = (node.layout.cluster, u64::MAX);
-        let mut causes = self.replay(&mut node.open_store()?, history, &mut wanted)?;
+        let own = node.layout.cluster;
+        let mut causes = self.replay(&mut node.open_store()?, own, u64::MAX, &mut wanted)?;
         if let Some(address) = rebuilding.previous_store.as_ref()
             && !wanted.is_empty()
         {
@@ -233,7 +233,7 @@ impl Attempt<'_> {
             let mut previous = node.open_store_at(address, Expectation::default())?;
             let history = async |store: &Store| rebuilding.history_in_previous(store).await;
             let more = match self.watch.run(&mut previous, history)? {
-                Ok(history) => self.replay(&mut previous, history, &mut wanted)?,
+                Ok((cluster, until)) => self.replay(&mut previous, cluster, until, &mut wanted)?,
                 Err(cause) if matches!(cause.downcast_ref(), Some(RouteError::Empty)) => {
                     return Err(EmptyStore(address.clone()).into());
                 }
@@ -257,7 +257,8 @@ impl Attempt<'_> {
     fn replay(
         &mut self,
         source: &mut Runner<NodeStore>,
-        (cluster, until): (u64, u64),
+        cluster: u64,
+        until: u64,
         wanted: &mut Vec<u64>,
     ) -> Result<BTreeMap<u64, String>, Failure> {
         let (rebuilding, group) = (self.watch.rebuilding, self.watch.group);

@@ -59,7 +59,7 @@ use crate::service::gateway::acceptor::Acceptor;
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::registrations::Registrations;
 use crate::service::gateway::serve::{Common, EventLoop};
-use crate::service::region::abroad::Abroad;
+use crate::service::region::remote::Abroad;
 
 /// Wraps a ledger in client sessions, which make retried requests execute exactly once. Every node
 /// must use the result as the group's state machine, whether or not it runs a gateway.

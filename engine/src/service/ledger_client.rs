@@ -22,14 +22,14 @@
 //!   free capacity.
 //! - While a request is overdue, the client searches for nodes that have joined or moved.
 
-mod ask;
-mod calls;
+mod call;
 pub mod choices;
 mod demands;
 #[doc(hidden)]
 pub mod dispatcher;
 mod gateways;
 mod sessionless;
+mod signatures;
 mod slot;
 mod worker;
 
@@ -57,7 +57,7 @@ use crate::network::addresses::place::Place;
 use crate::network::tls::Tls;
 use crate::service::gateway::coordinator::withdrawal::WITH_DUPLICATES;
 use crate::service::gateway::shapes::shape_of;
-use crate::service::ledger_client::ask::Ask;
+use crate::service::ledger_client::call::Ask;
 pub use crate::service::ledger_client::slot::Pending;
 use crate::service::ledger_client::worker::{Route, Worker};
 

@@ -32,8 +32,8 @@ use crate::service::background::Runner;
 use crate::service::background::links::{Links, OTHER_SOURCE};
 use crate::service::background::thread::ServiceThread;
 use crate::service::region::Region;
-use crate::service::region::abroad::Abroad;
 use crate::service::region::map_file::MapFile;
+use crate::service::region::remote::Abroad;
 use crate::service::region::survey::Survey;
 use crate::service::region::watch::{self, Finding};
 

@@ -1,7 +1,7 @@
 //! The region of a node: its entry in the map of regions, and its certificate for other regions.
 //!
 //! ```text
-//! abroad         a gateway's view of the remote regions: their ledgers and addresses
+//! remote         a gateway's view of the remote regions: their ledgers and addresses
 //! bank           the view of all regions that a node offers to its operators
 //! map_file       takes a changed file as the new map, unless that would do harm
 //! survey         asks all regions for their reports, and finds troubles and the fastest routes
@@ -11,12 +11,12 @@
 //! watch          checks that other regions still have their payments, and reports troubles
 //! ```
 
-pub(crate) mod abroad;
 pub mod bank;
 pub(crate) mod foreign;
 pub(crate) mod map_file;
 pub mod peering_port;
 pub mod reconcile;
+pub(crate) mod remote;
 pub(crate) mod survey;
 pub(crate) mod watch;
 

@@ -110,7 +110,8 @@ pub struct Folder {
 pub(crate) fn format_with<E: From<EngineError>>(
     dir: &Path,
     options: &FormatOptions,
-    (founders, origin): (usize, Option<Origin>),
+    founders: usize,
+    origin: Option<Origin>,
     mut make_log: impl FnMut(u16, &Path) -> Result<(), E>,
 ) -> Result<(), E> {
     let (layout, node) = (&options.layout, options.node);
@@ -611,12 +612,9 @@ mod tests {
     }
 
     fn format_here(dir: &Path, options: &FormatOptions) -> Result<(), EngineError> {
-        format_with(
-            dir,
-            options,
-            (options.layout.nodes.len(), None),
-            |_, path| fs::write(path.join("log"), b"log").map_err(EngineError::file("write", path)),
-        )
+        format_with(dir, options, options.layout.nodes.len(), None, |_, path| {
+            fs::write(path.join("log"), b"log").map_err(EngineError::file("write", path))
+        })
     }
 
     fn formatted() -> tempfile::TempDir {
@@ -654,7 +652,7 @@ mod tests {
         let origin = crate::config::origin::Origin::noted_in("# restored 7 8 9");
         for (founders, origin, lacks) in [(2, origin, true), (1, origin, false), (2, None, false)] {
             let dir = tempfile::tempdir().expect("a temporary folder");
-            format_with::<EngineError>(dir.path(), &options(), (founders, origin), |_, _| Ok(()))
+            format_with::<EngineError>(dir.path(), &options(), founders, origin, |_, _| Ok(()))
                 .expect("an empty folder can be formatted");
             let folder = Folder::open(dir.path(), None).expect("it was formatted");
             folder.mark_encrypted().expect("it can be written");
@@ -736,7 +734,7 @@ mod tests {
     #[test]
     fn an_interrupted_format_is_never_started() {
         let dir = tempfile::tempdir().expect("a temporary folder");
-        let broken = format_with(dir.path(), &options(), (1, None), |core, path| match core {
+        let broken = format_with(dir.path(), &options(), 1, None, |core, path| match core {
             0 => Ok(()),
             _ => Err(EngineError::file("write", path)(std::io::Error::other(
                 "disk full",

@@ -74,14 +74,7 @@ impl FolderKeys {
         let folder = Folder::open(dir, cluster)?;
         provider.check_apart(dir)?;
         let files = KeyringFiles::lock(dir)?;
-        let mut keyring = if is_encrypted(dir) {
-            files.open(&mut provider)?
-        } else {
-            let (key, wrapped) = provider.new_key()?;
-            let keyring = Keyring::new(key.0, wrapped.0);
-            files.write(&keyring)?;
-            keyring
-        };
+        let mut keyring = files.open_or_create(&mut provider)?;
         for core in 0..folder.layout().cores {
             if keyring.stage() > Stage::ClearFiles {
                 check_archive(&folder.archive_dir(core), &keyring.keys())?;
@@ -96,6 +89,10 @@ impl FolderKeys {
             keyring.reach(Stage::ClearRecords);
             files.write(&keyring)?;
         }
+        Self::with_keyring(dir, provider, keyring)
+    }
+
+    fn with_keyring(dir: &Path, provider: Provider, keyring: Keyring) -> Result<Self, KeysError> {
         wal::mapping::decrypted::limit_memory((memory::bytes() / MEMORY_SHARE) as usize);
         Ok(Self {
             dir: dir.canonicalize().map_err(EngineError::file("open", dir))?,

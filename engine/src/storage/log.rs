@@ -45,19 +45,20 @@ pub fn format_at(
     options: &FormatOptions,
     names: &Addresses,
 ) -> Result<(), EngineError> {
-    format_among(dir, options, names, (options.layout.nodes.len(), None))
+    format_among(dir, options, names, options.layout.nodes.len(), None)
 }
 
-/// Formats a data folder like `format_at`. `founding` says how many leading nodes of the layout
-/// founded the cluster, and from which backup.
+/// Formats a data folder like `format_at`. The first `founders` nodes of the layout founded
+/// the cluster, and `origin` is the backup from which it was restored, if any.
 pub(crate) fn format_among(
     dir: &Path,
     options: &FormatOptions,
     names: &Addresses,
-    founding: (usize, Option<Origin>),
+    founders: usize,
+    origin: Option<Origin>,
 ) -> Result<(), EngineError> {
     check_space(dir, options)?;
-    folder::format_with(dir, options, founding, |core, path| {
+    folder::format_with(dir, options, founders, origin, |core, path| {
         if core == 0 && !names.is_empty() {
             names.write(dir)?;
         }

@@ -95,28 +95,27 @@ struct Coordinator {
 
 impl OffloadThread {
     /// Opens the store and starts a thread for each core of the node that lives in `dir`. Nothing is
-    /// contacted yet.
+    /// contacted yet. A node without a store gets no threads.
     ///
     /// # Errors
     /// `ColdAddress`, `ColdStore`, and `Start` when the system has no thread left.
     pub(crate) fn start_all(
         history: &ArchiveOptions,
-        (options, previous): (&ColdOptions, Option<&str>),
+        previous: Option<&str>,
         keys: Option<&FolderKeys>,
         cold_keys: Option<FileKeeper>,
-        (dir, layout): (&Path, &Layout),
+        dir: &Path,
+        layout: &Layout,
         notices: &Notices,
     ) -> Result<Vec<Self>, EngineError> {
+        let Some(options) = &history.cold else {
+            return Ok(Vec::new());
+        };
         let is_secret = cold_keys.is_some() || keys.is_some();
         let open = |options: &ColdOptions, orders: &Sender<Order>| {
             let keeper =
                 (cold_keys.clone().map(boxed)).or_else(|| Some(Box::new(keys?.provider())));
-            let woken = orders.clone();
-            let wake = Arc::new(move || {
-                // The send fails only if the offload thread has ended.
-                let _ = woken.send(Order::Woken);
-            });
-            Remote::open(&location(options)?, keeper, wake).map_err(unusable(options))
+            Remote::open(&location(options)?, keeper, waker(orders)).map_err(unusable(options))
         };
         let statistics: Arc<[_]> = (0..layout.cores).map(|_| Statistics::default()).collect();
         let known_store = || KnownStore::read(dir, &options.address);
@@ -203,6 +202,13 @@ fn location(options: &ColdOptions) -> Result<Location, EngineError> {
         address: options.address.clone(),
         source,
     })
+}
+
+/// Returns the function with which a store wakes the offload thread.
+fn waker(orders: &Sender<Order>) -> Arc<dyn Fn() + Send + Sync> {
+    let orders = orders.clone();
+    // The send fails only if the offload thread has ended.
+    Arc::new(move || drop(orders.send(Order::Woken)))
 }
 
 fn boxed(keeper: FileKeeper) -> Box<dyn KeyKeeper> {

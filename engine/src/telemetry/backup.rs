@@ -153,7 +153,7 @@ impl BackupAge {
     }
 
     /// Records why a chapter was not rebuilt. `has_looked` is false if a store was not there.
-    pub(crate) fn not_rebuilt(&self, (group, chapter): (u64, u64), cause: &str, has_looked: bool) {
+    pub(crate) fn not_rebuilt(&self, group: u64, chapter: u64, cause: &str, has_looked: bool) {
         let failure =
             json!({ "group": group, "chapter": chapter, "cause": cause, "has_looked": has_looked });
         self.known().unrebuilt.insert(group, failure);

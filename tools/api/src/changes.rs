@@ -67,7 +67,7 @@ pub(crate) async fn serve(
     let stream = Stream::new(groups, after, AHEAD).map_err(problem)?;
     let (chunks, events) = mpsc::channel(1);
     tokio::task::spawn_blocking(move || {
-        let work = |client: &mut Client| follow(client, stream, (&caller, &stop), begun, &chunks);
+        let work = |client: &mut Client| follow(client, stream, &caller, &stop, begun, &chunks);
         handler.clients.with_groups(holder, PATIENCE, work);
         drop(share);
     });
@@ -110,7 +110,8 @@ fn page(
 fn follow(
     client: &mut Client,
     mut stream: Stream,
-    (caller, stop): (&Caller, &Stop),
+    caller: &Caller,
+    stop: &Stop,
     begun: oneshot::Sender<Result<(), Problem>>,
     chunks: &mpsc::Sender<Bytes>,
 ) {

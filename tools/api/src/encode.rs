@@ -21,16 +21,16 @@ pub(crate) const DUPLICATES: &str = "duplicates";
 /// Appends elements between two brackets, with commas between them.
 fn joined<T>(
     out: &mut Vec<u8>,
-    [open, close]: &[u8; 2],
+    brackets: &[u8; 2],
     elements: impl IntoIterator<Item = T>,
     mut write: impl FnMut(&mut Vec<u8>, T),
 ) {
-    out.push(*open);
+    out.push(brackets[0]);
     for (at, element) in elements.into_iter().enumerate() {
         out.extend((at > 0).then_some(b','));
         write(out, element);
     }
-    out.push(*close);
+    out.push(brackets[1]);
 }
 
 /// Appends one of Quorate's own words, none of which needs an escape.
@@ -107,7 +107,8 @@ pub(crate) fn found(out: &mut Vec<u8>, of: &Record, mut rows: &[u8]) {
 /// Appends the result of each event, together with the event's id.
 pub(crate) fn results(
     out: &mut Vec<u8>,
-    (of, statuses): (&Record, &Statuses),
+    of: &Record,
+    statuses: &Statuses,
     events: &[u8],
     results: &[u8],
 ) {

@@ -126,9 +126,9 @@ impl Handler {
                 let events = admitted.receive(&self.writes, event, request, body).await?;
                 match route.operation {
                     AMEND_ACCOUNTS => {
-                        blocking(move || self.amend(&admitted, (event, statuses), &events)).await
+                        blocking(move || self.amend(&admitted, event, statuses, &events)).await
                     }
-                    _ => self.write(&admitted, (event, statuses), events).await,
+                    _ => self.write(&admitted, event, statuses, events).await,
                 }
             }
             Form::Lookup(key, row) => {
@@ -183,7 +183,8 @@ impl Handler {
     async fn write(
         &self,
         admitted: &Admitted,
-        (event, statuses): (&'static Record, &Statuses),
+        event: &'static Record,
+        statuses: &Statuses,
         events: Vec<u8>,
     ) -> Result<Response, Problem> {
         let has_chain = || event.column("flags", &events).any(|flags| flags & 1 == 1);
@@ -227,7 +228,7 @@ impl Handler {
             (answer.await).map_err(|_| outcome_unknown("the cluster has not answered in time"))?;
         let results = result.map_err(failed_write)?;
         let mut text = Vec::with_capacity(6 * results.len() + 3);
-        encode::results(&mut text, (event, statuses), &events, &results);
+        encode::results(&mut text, event, statuses, &events, &results);
         text.push(b'\n');
         Ok(response::json(text, share))
     }
@@ -236,7 +237,8 @@ impl Handler {
     fn amend(
         &self,
         admitted: &Admitted,
-        (event, statuses): (&Record, &Statuses),
+        event: &Record,
+        statuses: &Statuses,
         events: &[u8],
     ) -> Result<Response, Problem> {
         let _thread = self.group_reads.take(admitted.holder, 1)?;
@@ -248,7 +250,7 @@ impl Handler {
                 rules::amend(client, events)
             })?;
         let mut text = Vec::new();
-        encode::results(&mut text, (event, statuses), events, &results);
+        encode::results(&mut text, event, statuses, events, &results);
         text.push(b'\n');
         Ok(response::json(text, share))
     }

@@ -77,7 +77,8 @@ impl Folder {
 /// Lists the entries of a folder whose names have this beginning and this end, the last name first.
 pub(crate) fn newest_first(
     dir: &Path,
-    (start, end): (&str, &str),
+    start: &str,
+    end: &str,
 ) -> Result<Vec<PathBuf>, ExportError> {
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),

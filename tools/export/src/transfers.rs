@@ -71,8 +71,8 @@ struct End {
 
 impl End {
     fn find(dir: &Path) -> Result<Self, ExportError> {
-        for day in folder::newest_first(dir, ("day=", ""))? {
-            if let Some(path) = folder::newest_first(&day, ("0", ".parquet"))?.first() {
+        for day in folder::newest_first(dir, "day=", "")? {
+            if let Some(path) = folder::newest_first(&day, "0", ".parquet")?.first() {
                 let end = Self::of(&folder::footer(path)?);
                 return end.ok_or_else(|| ExportError::Foreign(path.clone()));
             }

@@ -9,7 +9,8 @@ use crate::latency::Distances;
 /// therefore minimises the round trip to every member at once, and so the commit time too.
 pub(crate) fn around(
     distances: &Distances,
-    (leader, permitted): (usize, &[usize]),
+    leader: usize,
+    permitted: &[usize],
     replicas: usize,
     domains: Option<&[usize]>,
 ) -> Option<Vec<usize>> {

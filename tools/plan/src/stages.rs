@@ -114,7 +114,7 @@ impl Planner<'_> {
         let commit = |placement: &[usize]| self.distances.leader(placement).commit_us;
         let best = |domains| {
             let all = permitted.iter().filter_map(|leader| {
-                around(&self.distances, (*leader, &permitted), replicas, domains)
+                around(&self.distances, *leader, &permitted, replicas, domains)
             });
             let trips = |sites: &[usize]| {
                 Vec::from_iter(
@@ -178,7 +178,8 @@ impl Planner<'_> {
         let best_of = |leader: &usize| {
             around(
                 &self.distances,
-                (*leader, &sites),
+                *leader,
+                &sites,
                 (*replicas).max(1),
                 self.constraint(true),
             )
@@ -337,7 +338,8 @@ impl Planner<'_> {
         estimated.map(named).collect()
     }
 
-    fn describe(&self, (cluster, sites): &Placed, decides: bool) -> report::Cluster {
+    fn describe(&self, planned: &Placed, decides: bool) -> report::Cluster {
+        let (cluster, sites) = planned;
         let domains = &self.domains[usize::from(decides)];
         let placement = |sites: &[usize]| Placement {
             sites: sites

@@ -148,7 +148,8 @@ impl Lineage {
     /// added to its sum since this time.
     pub(crate) fn listed(
         &self,
-        (rule, name): (usize, &str),
+        rule: usize,
+        name: &str,
         customer: u128,
         since: u64,
     ) -> (u128, u128) {

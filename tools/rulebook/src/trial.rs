@@ -140,7 +140,8 @@ impl Trying {
     }
 
     /// Returns the periods that make up the sum with this key, which are several for a rolling total.
-    fn summed(&self, (rule, customer, period): Key) -> impl Iterator<Item = &Sums> {
+    fn summed(&self, key: Key) -> impl Iterator<Item = &Sums> {
+        let (rule, customer, period) = key;
         let first = (period + 1).saturating_sub(self.total(rule).sum.calendar.periods_summed());
         let range = self
             .sums
@@ -257,7 +258,7 @@ impl Trying {
             let real = periods().fold(0, |sum: u128, sums| sum.saturating_add(sums.real));
             let name = &policy.rules[rule].name;
             let (id, listed) =
-                (self.lineage).listed((rule, name), customer, calendar.summed_since(time));
+                (self.lineage).listed(rule, name, customer, calendar.summed_since(time));
             Some(Used {
                 id,
                 rule: name.clone(),

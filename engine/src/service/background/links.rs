@@ -18,7 +18,7 @@ use crate::network::tls::Tls;
 use crate::service::gateway::coordinator::Effect;
 use crate::service::gateway::limits::SWEEP_NS;
 use crate::service::gateway::upstreams::{Question, Upstreams};
-use crate::service::region::abroad::Abroad;
+use crate::service::region::remote::Abroad;
 
 /// The token of the one other source for which the thread may wait.
 pub(crate) const OTHER_SOURCE: Token = Token(usize::MAX);

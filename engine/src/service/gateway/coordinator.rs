@@ -84,7 +84,7 @@ use crate::service::gateway::origins::Origin;
 use crate::service::gateway::registrations::Registrations;
 use crate::service::gateway::shapes::shape_of;
 use crate::service::gateway::{limits, once};
-use crate::service::region::abroad::Abroad;
+use crate::service::region::remote::Abroad;
 
 /// The time in a ping with which a ledger client asks whether its read is in progress. TigerBeetle's
 /// clients send a reading of their clock, which never gets that far.

@@ -34,7 +34,7 @@ use crate::network::addresses::host_name::HostName;
 use crate::runtime::driver::gateway_channel::GatewayChannel;
 use crate::service::gateway::coordinator::roster::Found;
 use crate::service::gateway::limits;
-use crate::service::region::abroad::Abroad;
+use crate::service::region::remote::Abroad;
 
 /// The refusal to record when either side has rejected a certificate. It is permanent, because the
 /// next connection would fail as well.

@@ -31,7 +31,7 @@ use raft::ids::Time;
 
 use crate::service::gateway::coordinator::withdrawal::OF_LEDGER_CLIENT;
 use crate::service::gateway::shapes::shape_of;
-use crate::service::ledger_client::ask::{Ask, Charge, Key, Progress};
+use crate::service::ledger_client::call::{Ask, Charge, Key, Progress};
 use crate::service::ledger_client::sessionless::Sessionless;
 use crate::service::ledger_client::{LedgerClientError, Pending, events_max};
 

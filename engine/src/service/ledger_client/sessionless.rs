@@ -11,7 +11,7 @@ use raft::ids::Time;
 
 use crate::service::gateway::coordinator::withdrawal::WITHOUT_SESSION;
 use crate::service::gateway::limits::{SESSIONLESS_BYTES_MAX, SESSIONLESS_MAX};
-use crate::service::ledger_client::ask::Ask;
+use crate::service::ledger_client::call::Ask;
 use crate::service::ledger_client::dispatcher::{LANES, Outgoing, body_of};
 
 /// The age up to which a request counts against the window, and the bytes of that window.

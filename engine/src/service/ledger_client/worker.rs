@@ -25,7 +25,7 @@ use crate::config::clock::SystemClock;
 use crate::service::gateway::coordinator::{ClientConnectionId, Coordinator, Effect};
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::upstreams::{Question, Upstreams};
-use crate::service::ledger_client::ask::{Ask, Charge};
+use crate::service::ledger_client::call::{Ask, Charge};
 use crate::service::ledger_client::demands::Demands;
 use crate::service::ledger_client::dispatcher::{Dispatcher, LANES, Outgoing, Way};
 use crate::service::ledger_client::gateways::Gateways;

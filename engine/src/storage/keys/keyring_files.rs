@@ -96,6 +96,17 @@ impl<'a> KeyringFiles<'a> {
             .ok_or_else(|| self.unusable())
     }
 
+    /// Opens the keyring like [`Self::open`], or creates it if the folder has none.
+    pub(crate) fn open_or_create(&self, provider: &mut Provider) -> Result<Keyring, KeysError> {
+        if super::is_encrypted(self.dir) {
+            return self.open(provider);
+        }
+        let (key, wrapped) = provider.new_key()?;
+        let keyring = Keyring::new(key.0, wrapped.0);
+        self.write(&keyring)?;
+        Ok(keyring)
+    }
+
     /// Reads the keyring again without calling the provider. Returns `None` if it was rotated since
     /// `known` was read.
     pub(crate) fn reopen(&self, known: &Keyring) -> Option<Keyring> {

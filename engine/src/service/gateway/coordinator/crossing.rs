@@ -13,7 +13,7 @@ use net::tigerbeetle::operation::{CREATE_ACCOUNTS, CREATE_TRANSFERS};
 use shard::sessions;
 use transaction::carrier::{Carrier, Chain};
 use transaction::sequence::{Member, Sequence};
-use transaction::{Garbled, address, numbers};
+use transaction::{ChainCoordinator, address, numbers};
 
 use crate::service::gateway::coordinator::client_request::{ClientRequest, Step};
 use crate::service::gateway::coordinator::notes::{Note, Notes};
@@ -21,27 +21,15 @@ use crate::service::gateway::coordinator::plan::{Ask, Phase};
 use crate::service::gateway::coordinator::routing::Routing;
 use crate::service::gateway::route::crossing::Crossing;
 use crate::service::gateway::route::{self, Spread};
-use crate::service::region::abroad::Abroad;
+use crate::service::region::remote::Abroad;
 
 /// The state of a request's transactions, with the answers to the rest of the request.
 pub(super) struct Crossings {
     spread: Spread,
     answers: Vec<Bytes>,
-    protocol: Protocol,
+    coordinator: ChainCoordinator,
     /// True once groups have answered a round of sub-requests for these transactions.
     has_begun: bool,
-}
-
-/// The coordinator that the cluster's level calls for.
-enum Protocol {
-    Intents(Box<Sequence>),
-    Reservations(Carrier),
-}
-
-/// The outcome of a round of answers.
-enum Next {
-    Round(Vec<transaction::Ask>),
-    Results(Vec<Vec<CreateResult>>),
 }
 
 impl std::fmt::Debug for Crossings {
@@ -52,9 +40,9 @@ impl std::fmt::Debug for Crossings {
 
 impl Crossings {
     pub(super) const fn pause_ns(&self) -> u64 {
-        match &self.protocol {
-            Protocol::Intents(sequence) => sequence.pause_ns(),
-            Protocol::Reservations(carrier) => carrier.pause_ns(),
+        match &self.coordinator {
+            ChainCoordinator::Intents(sequence) => sequence.pause_ns(),
+            ChainCoordinator::Reservations(carrier) => carrier.pause_ns(),
         }
     }
 
@@ -63,34 +51,6 @@ impl Crossings {
     pub(super) fn refusal(&self) -> Option<Bytes> {
         let results = Vec::from_iter(self.spread.crossings.iter().map(Crossing::not_yet));
         self.spread.join_all(&self.answers, &results)
-    }
-
-    fn answered(&mut self, answers: &[Bytes]) -> Result<(), Garbled> {
-        self.has_begun = true;
-        match &mut self.protocol {
-            Protocol::Intents(sequence) => sequence.answered(answers),
-            Protocol::Reservations(carrier) => carrier.answered(answers),
-        }
-    }
-
-    /// Returns what follows, the notifications for other regions, and the latest timestamp seen.
-    fn next(&mut self) -> (Next, Vec<transaction::Ask>, u64) {
-        match &mut self.protocol {
-            Protocol::Intents(sequence) => {
-                let next = match sequence.asks() {
-                    asks if asks.is_empty() => Next::Results(sequence.results()),
-                    asks => Next::Round(asks),
-                };
-                (next, sequence.take_news(), sequence.after())
-            }
-            Protocol::Reservations(carrier) => {
-                let (next, news) = match carrier.asks() {
-                    asks if asks.is_empty() => (Next::Results(carrier.results()), carrier.news()),
-                    asks => (Next::Round(asks), Vec::new()),
-                };
-                (next, news, carrier.after())
-            }
-        }
     }
 }
 
@@ -110,21 +70,22 @@ impl ClientRequest {
                 return self.created(spread.join(&answers), routing);
             }
             Phase::Spread(spread) => Box::new(Crossings {
-                protocol: protocol(self, &spread, routing),
+                coordinator: coordinator_of(self, &spread, routing),
                 has_begun: false,
                 spread,
                 answers,
             }),
             Phase::Cross(mut crossings) => {
-                if crossings.answered(&answers).is_err() {
+                crossings.has_begun = true;
+                let Ok((_, after)) = crossings.coordinator.answered(&answers) else {
                     return self.created(None, routing);
-                }
+                };
+                self.time = self.time.max(after);
                 crossings
             }
             _ => unreachable!("only these cross"),
         };
-        let (next, notifications, after) = crossings.next();
-        self.time = self.time.max(after);
+        let (round, notifications) = crossings.coordinator.next_round();
         let remote = routing.remote.as_ref();
         let put = |ask: transaction::Ask| Ask {
             group: remote.map_or(ask.group, |remote| remote.seen_from_here(ask.group)),
@@ -132,27 +93,27 @@ impl ClientRequest {
             body: ask.body.into(),
         };
         news.extend(notifications.into_iter().map(put));
-        match next {
-            Next::Round(asks) => {
-                Step::Enter(Phase::Cross(crossings), asks.into_iter().map(put).collect())
-            }
-            Next::Results(mut results) => {
-                if routing.own.is_some() && !self.is_of_ledger_client() {
-                    in_tigerbeetles_terms(&mut results, self.request.operation);
-                }
-                let spread = &crossings.spread;
-                let chains = spread.crossings.iter().zip(&results);
-                let spanning = chains.filter(|(chain, _)| chain.first_elsewhere().is_some());
-                // A group refuses flags only for reasons that hold outside of a chain too.
-                let flags = CreateTransferStatus::FlagsAreMutuallyExclusive.number();
-                let statuses = spanning
-                    .flat_map(|(_, all)| all)
-                    .map(|one| one.status.get())
-                    .filter(|status| *status != flags);
-                self.note_mistake(spread.refusals().chain(statuses), routing, notes);
-                self.created(spread.join_all(&crossings.answers, &results), routing)
-            }
+        if !round.is_empty() {
+            return Step::Enter(
+                Phase::Cross(crossings),
+                round.into_iter().map(put).collect(),
+            );
         }
+        let mut results = crossings.coordinator.results();
+        if routing.own.is_some() && !self.is_of_ledger_client() {
+            in_tigerbeetles_terms(&mut results, self.request.operation);
+        }
+        let spread = &crossings.spread;
+        let chains = spread.crossings.iter().zip(&results);
+        let spanning = chains.filter(|(chain, _)| chain.first_elsewhere().is_some());
+        // A group refuses flags only for reasons that hold outside of a chain too.
+        let flags = CreateTransferStatus::FlagsAreMutuallyExclusive.number();
+        let statuses = spanning
+            .flat_map(|(_, all)| all)
+            .map(|one| one.status.get())
+            .filter(|status| *status != flags);
+        self.note_mistake(spread.refusals().chain(statuses), routing, notes);
+        self.created(spread.join_all(&crossings.answers, &results), routing)
     }
 
     /// Logs the first of these statuses that indicates a programming mistake in the client.
@@ -192,7 +153,11 @@ fn in_tigerbeetles_terms(results: &mut [Vec<CreateResult>], operation: u8) {
 }
 
 /// Returns the coordinator of the transactions of a request's chains.
-fn protocol(in_flight: &ClientRequest, spread: &Spread, routing: &Routing) -> Protocol {
+fn coordinator_of(
+    in_flight: &ClientRequest,
+    spread: &Spread,
+    routing: &Routing,
+) -> ChainCoordinator {
     let (layout, abroad) = (&routing.layout, routing.remote.as_ref());
     let (session, request) = (in_flight.session(), in_flight.request.number);
     let (cluster, across) = (layout.cluster, abroad.map(Abroad::across));
@@ -224,7 +189,7 @@ fn protocol(in_flight: &ClientRequest, spread: &Spread, routing: &Routing) -> Pr
     };
     let chains = spread.crossings.iter().map(chain);
     if !in_flight.has_intents() {
-        return Protocol::Reservations(Carrier::new(chains.collect(), in_flight.time));
+        return ChainCoordinator::Reservations(Carrier::new(chains.collect(), in_flight.time));
     }
     let member = |(chain, imports): (Chain, &bool)| {
         let mut member = Member::from(chain);
@@ -236,7 +201,7 @@ fn protocol(in_flight: &ClientRequest, spread: &Spread, routing: &Routing) -> Pr
     let deciders = abroad.map(Abroad::deciders).unwrap_or_default();
     let routes = abroad.map(Abroad::routes).unwrap_or_default();
     let sequence = Sequence::new(members, in_flight.time, &deciders).by_routes(&routes);
-    Protocol::Intents(Box::new(match in_flight.checks_ids(layout.groups) {
+    ChainCoordinator::Intents(Box::new(match in_flight.checks_ids(layout.groups) {
         true => sequence.unique_among(layout.groups, routing.own.is_none()),
         false => sequence,
     }))

@@ -16,7 +16,7 @@ use crate::config::Layout;
 use crate::service::gateway::coordinator::Effect;
 use crate::service::gateway::coordinator::roster::Roster;
 use crate::service::gateway::coordinator::sub_requests::{CALL, SubRequest, Target};
-use crate::service::region::abroad::Abroad;
+use crate::service::region::remote::Abroad;
 
 /// The node index of a sub-request for a region that the map lacks.
 pub(super) const NO_ROUTE: usize = usize::MAX;

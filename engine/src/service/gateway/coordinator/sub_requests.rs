@@ -23,7 +23,7 @@ use crate::service::gateway::coordinator::plan::{self, Ask};
 use crate::service::gateway::coordinator::routing::{NO_ROUTE, Routing};
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::limits;
-use crate::service::region::abroad::Abroad;
+use crate::service::region::remote::Abroad;
 
 /// The client request id of a sub-request whose answer no client waits for, such as a keep-alive.
 pub(super) const UNAWAITED: u64 = u64::MAX;

@@ -1,7 +1,7 @@
 //! Maps ledgers to the groups that store them, in this cluster or in remote regions.
 
 use crate::service::gateway::route::group_of;
-use crate::service::region::abroad::Abroad;
+use crate::service::region::remote::Abroad;
 
 /// The information needed to find a ledger's group.
 #[derive(Clone, Copy, Debug)]

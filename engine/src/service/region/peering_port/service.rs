@@ -19,7 +19,7 @@ use transaction::{Ask, address};
 use crate::service::background::Runner;
 use crate::service::gateway::coordinator::Effect;
 use crate::service::region::name_of;
-use crate::service::region::peering_port::forward::{Done, Forwarder, Question, create_accounts};
+use crate::service::region::peering_port::forward::{Forwarder, Question, create_accounts};
 use crate::service::region::peering_port::queue::Queue;
 use crate::service::region::peering_port::rates::Rates;
 use crate::service::region::peering_port::shares::Shares;
@@ -203,8 +203,8 @@ impl<C: Copy + 'static> PeeringService<C> {
         while self.begin_batches() {
             effects.append(&mut self.runner.turn(now));
         }
-        for done in self.forwarder.done.take() {
-            self.reply(done);
+        for (question, reply) in self.forwarder.done.take() {
+            self.reply(question, reply);
         }
         effects
     }
@@ -227,7 +227,7 @@ impl<C: Copy + 'static> PeeringService<C> {
         std::iter::from_fn(next).map(begin).count() > 0
     }
 
-    fn reply(&mut self, (question, reply): Done<C>) {
+    fn reply(&mut self, question: Question<C>, reply: Result<Vec<u8>, Status>) {
         let Question {
             connection,
             cluster,
