@@ -115,8 +115,8 @@ impl Client {
         &self.layout
     }
 
-    /// Makes the next requests those of a caller, whose rights then apply, or with `None` of nobody. A
-    /// cluster with TLS accepts that only with a node's certificate.
+    /// Sends the next requests on behalf of a caller, whose rights then apply. `None` names no
+    /// caller. A cluster with TLS accepts that only with a node's certificate.
     pub const fn act_for(&mut self, caller: Option<Caller>) {
         self.caller = caller;
     }
@@ -311,7 +311,7 @@ impl Client {
         let reply = loop {
             let left = wait.left(&mut connection)?;
             let frame = match connection.receive(left.min(LOOK)) {
-                // The machine that a node has left may never close the connection.
+                // If the node has moved, its old machine may never close the connection.
                 Err(ConnectionError::TimedOut) => {
                     self.follow_nodes();
                     match self.layout.address_of(node, core) == address {

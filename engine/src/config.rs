@@ -175,7 +175,7 @@ pub struct Options {
     pub scrub_bytes_per_second: ByteSize,
     /// If set, the node refuses a data folder that belongs to another cluster.
     pub cluster: Option<u64>,
-    /// The archive, which keeps entries that are truncated from the log. It is off by default.
+    /// The archived log, which keeps entries that are truncated from the log. It is off by default.
     #[serde(skip)]
     pub history: Option<ArchiveOptions>,
     /// The gateway for clients of TigerBeetle; off by default.

@@ -30,7 +30,7 @@ use crate::node::plan::Plan;
 pub use crate::node::plan::try_port;
 use crate::node::security::{Report, Security};
 use crate::runtime::core::{Cores, Stopper};
-use crate::runtime::cpus::{self, claims::Claims};
+use crate::runtime::cpus::{self, reservations::Claims};
 use crate::runtime::descriptors;
 use crate::runtime::driver::gateway_channel::GatewayChannel;
 use crate::runtime::driver::{Build, CoreConfig};

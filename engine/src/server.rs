@@ -2,8 +2,8 @@
 //!
 //! A server consists of a node whose groups are ledgers with client sessions, the gateway for
 //! TigerBeetle's clients, the port for other regions, the resolver that ends abandoned cross-group
-//! transactions, and the maker of the backup's moments. It restarts its node after an error that a
-//! restart repairs, such as a damaged file that peers can replace.
+//! transactions, and the maker of the backup's restore points. It restarts its node after an error
+//! that a restart repairs, such as a damaged file that peers can replace.
 
 mod builder;
 mod ledgers;
@@ -23,7 +23,7 @@ use crate::network::tls::Tls;
 use crate::runtime::core::Stopper;
 pub use crate::server::builder::ServerBuilder;
 use crate::service::ledger_client::{LedgerClient, LedgerClientError};
-use crate::service::moments::LastMoment;
+use crate::service::restore_points::LastMoment;
 
 /// A running ledger server. Dropping it stops it.
 ///
@@ -138,7 +138,7 @@ struct Stopping {
 }
 
 impl ServerStopper {
-    /// Asks the server to stop, and returns whether its node was running. A node that is still
+    /// Signals the server to stop, and returns whether its node was running. A node that is still
     /// starting stops as soon as it has started.
     pub fn stop(&self) -> bool {
         let mut stopping = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -151,7 +151,7 @@ impl ServerStopper {
         stopping.node.is_some()
     }
 
-    /// Makes a stop of the running node wait for this last moment of the backup.
+    /// Makes a stop of the running node wait for this final restore point of the backup.
     fn awaits(&self, last_moment: Option<LastMoment>) {
         let mut stopping = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         stopping.last_moment = last_moment;

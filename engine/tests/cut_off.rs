@@ -88,7 +88,7 @@ fn read_back(client: &mut Client, batches: u128) {
 }
 
 /// Writes with an unreachable store until writes are refused, then restores the store and checks
-/// the recovery. `come_back` is called at that moment to free disk space.
+/// the recovery. `come_back` is called at that time to free disk space.
 fn comes_back(io: Io, disk: Option<&Path>, archive_bytes: u64, come_back: impl FnOnce()) {
     let store = tempfile::tempdir().expect("a folder elsewhere");
     let barrier = store.path().join("v1");

@@ -187,7 +187,7 @@ fn of_clients_that_race_for_an_account_id_exactly_one_creates_it() {
     let connect = |_| bank.connect();
     let clients = [1, 2, 3].map(connect);
     let taken = ledger::status::CreateAccountStatus::ExistsWithDifferentLedger.number();
-    // Single accounts, and batches that begin with a trial.
+    // Single accounts, and batches that begin with a combined attempt.
     let batches = (1..=30)
         .map(|id| id..id + 1)
         .chain([100..120, 120..140, 140..160]);

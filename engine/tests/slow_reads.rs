@@ -9,7 +9,7 @@ use engine::{Admission, Command, GroupId, Index, Io, QuerySlice, Refusal, StateM
 
 use crate::cluster::{Cluster, small_layout};
 
-/// The time that a read takes, in nanoseconds. An attempt lasts a quarter of the client's patience.
+/// The time that a read takes, in nanoseconds. An attempt lasts a quarter of the client's timeout.
 const READ_NS: u64 = 2_500_000_000;
 const PATIENCE: Duration = Duration::from_secs(8);
 

@@ -2,8 +2,8 @@
 //!
 //! - All addresses are queried in parallel, and any node that answers names the others. After the
 //!   first answer, the others get a short grace period.
-//! - The client keeps the addresses and host names that it was given and told, so that it can
-//!   search for nodes that have moved.
+//! - The client keeps the addresses and host names that it was given or that nodes have reported,
+//!   so that it can search for nodes that have moved.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -50,7 +50,7 @@ pub(super) struct ClusterAnswer {
     /// The address of core 0 of each node; missing in answers of older versions.
     #[serde(default)]
     addresses: Vec<SocketAddr>,
-    /// The host and port of each node as they were configured; missing likewise.
+    /// The host and port of each node as they were configured; also missing in answers of older versions.
     #[serde(default)]
     places: Vec<String>,
     cores: u16,
@@ -65,8 +65,8 @@ impl Discovery {
         Caller::new(&self.tls.as_ref()?.certificate().name.holder.to_string())
     }
 
-    /// Asks the nodes at `places` for the layout of their cluster. One node that answers is enough.
-    /// `timeout` applies to connecting to a node, and again to its answer.
+    /// Queries the nodes at `places` for the layout of their cluster. One node that answers is
+    /// enough. `timeout` applies to connecting to a node, and again to its answer.
     ///
     /// # Errors
     /// Fails if no node answers.
@@ -115,7 +115,7 @@ impl Discovery {
         })
     }
 
-    /// Returns the discovery of a caller that knows the layout already.
+    /// Creates a discovery from a known layout, without contacting any node.
     pub(crate) fn known(layout: Layout, tls: Option<Tls>) -> Self {
         Self {
             given: layout
@@ -155,8 +155,8 @@ impl Undiscovered {
     }
 }
 
-/// Asks a node for the id and the configured address of each node of its cluster, itself included.
-/// A node that may be a trial copy names none.
+/// Queries a node for the id and the configured address of each node of its cluster, itself
+/// included. A node that may be a test copy of another node returns none.
 ///
 /// # Errors
 /// Fails if the node does not answer.

@@ -1,5 +1,5 @@
-//! Membership changes from the outside: queries a cluster's nodes, submits a change, and formats
-//! the folder of a joining node.
+//! The client's side of membership changes: it queries a cluster's nodes, submits a change, and
+//! formats the folder of a joining node.
 //!
 //! The founding layout remains the cluster's identity. A joining node stores that layout with
 //! itself appended.

@@ -1,4 +1,4 @@
-//! The client's requests for a node's own services: many small ones at once, and questions to one
+//! The requests that a node's own services send: pipelined small requests, and queries of one
 //! particular node.
 
 use std::collections::BTreeMap;
@@ -86,8 +86,8 @@ impl Client {
         })
     }
 
-    /// Returns the part `backup` of a node's status, and its number of the first file that a group
-    /// has lost. The node is the group's leader.
+    /// Returns the section `backup` of the status of a group's leader, and the number of the first
+    /// file that the group has lost.
     #[doc(hidden)]
     pub fn losses_at_leader(&mut self, group: u64) -> Option<(serde_json::Value, Option<u64>)> {
         let core = self.layout().core_of(raft::ids::GroupId(group));
@@ -101,7 +101,7 @@ impl Client {
         })
     }
 
-    /// Returns what a node's core 0 says about its place.
+    /// Returns the placement that a node's core 0 reports.
     pub(crate) fn placement_of(&mut self, node: NodeId) -> Option<Placement> {
         let mut connection = self.take_connection(node, 0, ATTEMPT_MIN).ok()?;
         let placed = placed_progress(&mut connection, None, ATTEMPT_MIN).ok()??;

@@ -1,8 +1,8 @@
 //! A client's search for the nodes of its cluster, which runs in the background.
 //!
-//! A *round* resolves every address and host name that the client was given or told, and asks which
-//! node listens there. An address is therefore used for a node only after that node has answered at
-//! it, even if several nodes have exchanged their addresses.
+//! A *round* resolves every address and host name that the client was given or that nodes have
+//! reported, and queries which node listens there. An address is therefore used for a node only
+//! after that node has answered at it, even if several nodes have exchanged their addresses.
 //!
 //! - Each node is queried on the thread that has looked its name up, so a slow name server or a dead
 //!   machine delays neither the client nor the other queries. A name has at most one such thread.
@@ -36,7 +36,7 @@ const PAUSE_MAX_NS: u64 = 4_000_000_000;
 /// The maximum number of nodes that a search remembers, including removed ones.
 const NODES_MAX: usize = 256;
 
-/// The result of asking one place.
+/// The result of querying one address.
 #[derive(Debug)]
 pub(super) enum Reply {
     /// A node has answered. The address is that of its core 0.
@@ -46,7 +46,7 @@ pub(super) enum Reply {
 
 type Outcome = (Place, Result<(NodeAddress, ClusterAnswer), ClientError>);
 
-/// The places at which one client looks for nodes, and the state of its current round.
+/// The addresses at which one client looks for nodes, and the state of its current round.
 #[derive(Debug)]
 pub(crate) struct Search {
     cluster: u64,
@@ -54,13 +54,13 @@ pub(crate) struct Search {
     timeout: Duration,
     given: Vec<Place>,
     reported: BTreeMap<u32, Place>,
-    /// True if reported IP addresses are asked too. The first discovery takes them on trust, which
-    /// saves it the wait for nodes that are down.
+    /// True if reported IP addresses are queried too. The first discovery accepts them unchecked,
+    /// so that it does not wait for nodes that are down.
     verifies_addresses: bool,
-    /// The places that this round has asked, and those whose threads have not answered yet.
+    /// The addresses that this round has queried, and those whose threads have not answered yet.
     asked: Vec<Place>,
     waiting: Vec<Place>,
-    /// The nodes that this round has found at a given place.
+    /// The nodes that this round has found at an address that the caller has given.
     found_as_given: BTreeSet<u32>,
     sender: Sender<Outcome>,
     /// The mutex is never contended. It only keeps the clients that hold a search `Sync`.
@@ -94,7 +94,7 @@ impl Search {
         }
     }
 
-    /// Makes this the search of a running client, to which the cluster has reported these places.
+    /// Prepares the search for a running client, with the addresses that the cluster has reported.
     pub(super) fn knowing(mut self, reported: Vec<(u32, Place)>) -> Self {
         self.reported.extend(reported.into_iter().take(NODES_MAX));
         self.verifies_addresses = true;
@@ -128,7 +128,7 @@ impl Search {
         }
     }
 
-    /// Returns the next reply, or `None` if all places have replied or none does within `wait`.
+    /// Returns the next reply, or `None` if all addresses have replied or none does within `wait`.
     pub(super) fn next(&mut self, wait: Duration) -> Option<Reply> {
         while !self.waiting.is_empty() {
             let outcomes = self
@@ -152,7 +152,7 @@ impl Search {
         None
     }
 
-    /// Remembers the places that an answer names, and asks those that are new to this round.
+    /// Remembers the addresses that an answer names, and queries those that are new to this round.
     fn follow(&mut self, answer: &ClusterAnswer) {
         for (id, place) in answer.members() {
             if self.reported.len() == NODES_MAX && !self.reported.contains_key(&id) {
@@ -187,7 +187,7 @@ impl Search {
     }
 }
 
-/// Tries each IP address of a place until a node answers. If none does, a node's refusal is returned
+/// Tries each IP address of a host until a node answers. If none does, a node's refusal is returned
 /// in preference to a failed connection, because it is more informative.
 fn ask_place(
     cluster: u64,

@@ -1,6 +1,6 @@
-//! Options of the archive, which keeps the entries that are truncated from the log.
+//! Options of the archived log, which keeps the entries that are truncated from the log.
 //!
-//! The archive is off by default. It is limited by size on the node, and by retention time in the
+//! Archiving is off by default. It is limited by size on the node, and by retention time in the
 //! object store.
 
 use std::path::PathBuf;
@@ -84,8 +84,8 @@ pub struct ColdOptions {
     pub stay: Retention,
     /// The size of the in-memory cache of downloaded files, which serves readers of old entries.
     pub cache: ByteSize,
-    /// How often each group's leader runs chores in the store: removes expired segments, merges
-    /// small ones, deletes unreferenced objects.
+    /// How often each group's leader runs store maintenance, which removes expired segments, merges
+    /// small ones and deletes unreferenced objects.
     pub chores_every: Duration,
     /// Minimum age of an unreferenced object that is deleted.
     pub grace: Duration,
@@ -107,7 +107,7 @@ impl ColdOptions {
     }
 }
 
-/// The places of a node's old history, besides its disk and its object store.
+/// The options for a node's old history: its limit on the disk, and a previous store to read it from.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OldHistoryOptions {
     pub(crate) disk_bytes_max: Option<u64>,

@@ -286,7 +286,7 @@ impl EngineError {
             | Self::Door { source, .. } => {
                 Shortage::of_io(source).filter(|lack| *lack != Shortage::Rights)
             }
-            // A ring reports the limit of locked memory as a lack of memory.
+            // A ring reports the limit of locked memory as an out-of-memory error.
             Self::Ring { source, .. } => {
                 Shortage::of_io(source).filter(|lack| *lack == Shortage::Descriptors)
             }

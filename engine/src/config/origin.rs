@@ -33,7 +33,7 @@ impl Origin {
         })
     }
 
-    /// Returns the origin as a comment in TOML, which versions without restores pass over.
+    /// Returns the origin as a comment in TOML, which versions that cannot restore ignore.
     pub(crate) fn line(self) -> String {
         format!(
             "{LINE}{} {} {:032x}\n",

@@ -8,7 +8,7 @@ pub use shard::operations as core_operations;
 
 /// Returns true if a connection with this certificate may send this operation to a core.
 ///
-/// The ledger's table of operations and that of the shard have the rights to their operations.
+/// The ledger's table of operations and that of the shard list the roles which may send each operation.
 #[must_use]
 pub fn allows(holder: &Holder, operation: u8) -> bool {
     if let Some(is_allowed) = core_operations::allows(holder, operation) {

@@ -2,8 +2,8 @@
 //!
 //! - Changed files take effect within ten seconds. If they do not match each other, the old ones
 //!   stay in force and the problem is reported.
-//! - The thread that watches the files also tells the credentials the time, so that open
-//!   connections end with their certificates.
+//! - The thread that watches the files also passes the time to the credentials, so that open
+//!   connections close when their certificates expire.
 //! - The private key is passed only to the TLS library.
 
 mod ending;

@@ -88,7 +88,7 @@ pub(crate) struct Host<M> {
     /// The latest time in any group; all cores share it.
     pub(crate) newest_time: Arc<AtomicU64>,
     /// The gateway's counters. A core uses them to keep the gateway from accepting clients while
-    /// the node may be a trial copy of another node.
+    /// the node may be a test copy of another node.
     pub(crate) gateway: Arc<Counters>,
     /// The state of the backup, for which a stopping core waits.
     pub(crate) backup: Option<BackupAge>,
@@ -141,7 +141,7 @@ impl<M: StateMachine> Turn for Hosted<M> {
     }
 
     fn leave(&mut self, clock: SystemClock) -> Option<Time> {
-        // These operations change no account, and the backup's last moment needs them.
+        // These operations change no account, and the backup's final restore point needs them.
         const OF_BACKUP: &[u8] = &[CLOSE_TIME, MARK_MOMENT];
         let (now, backup) = (clock.now(), self.backup.as_ref());
         let is_awaited = backup.is_some_and(|it| it.awaited_until(now).is_some());

@@ -137,9 +137,9 @@ impl Security {
         })
     }
 
-    /// Returns whom the gateway admits. It also accepts plain TCP from local users, because
-    /// TigerBeetle's clients do not support TLS. Without a list, these are all users if it listens
-    /// on the loopback, and otherwise only root and the node's own user.
+    /// Returns the rules by which the gateway admits clients. It also accepts plain TCP from local
+    /// users, because TigerBeetle's clients do not support TLS. Without a list, these are all users
+    /// if it listens on the loopback, and otherwise only root and the node's own user.
     ///
     /// # Errors
     /// Returns `DoorElsewhere` if the gateway would listen beyond the loopback without certificates
@@ -392,7 +392,7 @@ fn open_locally(address: SocketAddr) -> Trouble {
     }
 }
 
-/// Reports invalid new files of a certificate, and a certificate that ends soon.
+/// Reports invalid new files of a certificate, and a certificate that expires soon.
 fn of_certificate(tls: &Tls, whose: &str, found: &mut Vec<Trouble>) {
     if let Some(trouble) = tls.trouble() {
         found.push(Trouble {

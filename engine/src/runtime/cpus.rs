@@ -4,24 +4,24 @@
 //!   CPU that this process may not use is an error.
 //! - Otherwise, cores are pinned only if the host has a CPU for every core of all the cluster's
 //!   nodes on that host, because two cores pinned to one CPU are slower than two unpinned ones.
-//!   CPUs claimed by nodes of other clusters are avoided.
+//!   CPUs reserved by nodes of other clusters are avoided.
 //! - Under a CPU quota, other containers use the same CPUs unseen, so no core is pinned.
 //! - A node that is alone on its host pins core 0 to the CPU that handles its disk's interrupts
 //!   (decision 93).
 
-pub(crate) mod claims;
 mod interrupts;
+pub(crate) mod reservations;
 
 use std::path::Path;
 use std::thread;
 
 use crate::config::error::EngineError;
 use crate::config::{Layout, Options};
-use crate::runtime::cpus::claims::Claims;
+use crate::runtime::cpus::reservations::Claims;
 use raft::ids::NodeId;
 
-/// Returns the CPU for each core of a node whose log is in `folder`, and the claims that reserve
-/// these CPUs.
+/// Returns the CPU for each core of a node whose log is in `folder`, and the reservations of these
+/// CPUs.
 ///
 /// # Errors
 /// Returns `Pin` if the options list a CPU that this process may not use.
@@ -34,8 +34,7 @@ pub(crate) fn choose(
     let near = || interrupts::processor_of(folder);
     let mut claims = Claims::default();
     if let Some(named) = listed(layout, options)? {
-        // Claim each listed CPU so that other nodes avoid it. The CPU is used even if the claim
-        // fails.
+        // Reserve each listed CPU so that other nodes avoid it. The CPU is used even if that fails.
         for &cpu in named.iter().flatten() {
             let _ = claims.take(cpu);
         }
@@ -141,7 +140,7 @@ fn choose_from(
         order.sort_by_key(|&cpu| cpu != near);
     }
     // Each node of this cluster starts at its own range of CPUs, and skips CPUs that another node
-    // has claimed.
+    // has reserved.
     order.rotate_left(rank * cores);
     let mut take = take;
     let free = order.into_iter().filter(|&cpu| take(cpu));
@@ -174,7 +173,7 @@ mod tests {
         Layout::new(1, nodes, 2, 1)
     }
 
-    /// Checks the CPUs chosen for `node`, when nodes of other clusters have claimed the CPUs in
+    /// Checks the CPUs chosen for `node`, when nodes of other clusters have reserved the CPUs in
     /// `taken`.
     #[track_caller]
     fn check(

@@ -5,7 +5,7 @@
 //! - Waiting costs no CPU, and no event is lost: whatever arrives after a turn began causes another
 //!   turn.
 //! - A core that is stopping may run some more turns, to transfer leadership ([`Turn::leave`]).
-//! - A core without work busy-polls for a moment, then sleeps ([`CoreConfig::awake_ns`]).
+//! - A core without work busy-polls briefly, then sleeps ([`CoreConfig::awake_ns`]).
 
 pub(crate) mod busy_poll;
 mod contention;
@@ -69,8 +69,8 @@ pub trait Turn {
         None
     }
 
-    /// Prepares a graceful shutdown. The driver calls this before every turn once it has been asked
-    /// to stop. Returns `None` when the core may end, and otherwise the deadline for the next turn.
+    /// Prepares a graceful shutdown. The driver calls this before every turn once a stop has been requested.
+    /// Returns `None` when the core may end, and otherwise the deadline for the next turn.
     fn leave(&mut self, _clock: SystemClock) -> Option<Time> {
         None
     }
@@ -91,7 +91,7 @@ fn stopped(turn: &mut impl Turn, core: u16) -> EngineError {
 
 /// The progress of a core's shutdown.
 enum Course {
-    /// The core has not been asked to stop.
+    /// No stop has been requested.
     Stays,
     /// The core is shutting down, and needs its next turn by this time.
     Leaves(Time),

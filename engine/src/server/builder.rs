@@ -25,8 +25,8 @@ use crate::server::rebuilding::{self, Rebuilding};
 use crate::server::{Server, ServerStopper};
 use crate::service::background::thread::ServiceThread;
 use crate::service::gateway::{Gateway, with_sessions};
-use crate::service::moments::{LastMoment, Moments, Periods};
 use crate::service::region::peering_port::PeeringPort;
+use crate::service::restore_points::{LastMoment, Moments, Periods};
 use crate::service::{node_services, spill};
 use crate::storage::folder::{Folder, FormatOptions};
 use crate::storage::keys::{KeysError, Provider};
@@ -158,10 +158,10 @@ impl ServerBuilder {
         self
     }
 
-    /// Sets the time between two moments of the backup, which a server with an object store makes
-    /// while the ledger changes. A time outside [`Self::COLD_EVERY`] counts as the nearer end.
+    /// Sets the time between two restore points of the backup, which a server with an object store makes while
+    /// the ledger changes. A time outside [`Self::COLD_EVERY`] is clamped to that range.
     ///
-    /// Without this call, the time is two seconds, and ten under a light load that goes on.
+    /// Without this call, the time is two seconds, and ten under a sustained light load.
     pub fn cold_every(mut self, every: Duration) -> Self {
         let every = every.clamp(*Self::COLD_EVERY.start(), *Self::COLD_EVERY.end());
         let (usual, light) = (every.as_nanos() as u64, 0);
@@ -281,8 +281,8 @@ impl ServerBuilder {
         self.node.options.history.as_ref()?.cold.as_ref()
     }
 
-    /// Starts the node's background services, and returns them in the order in which they are stopped.
-    /// A node with an object store also has a last moment.
+    /// Starts the node's background services, and returns them in the order in which they are stopped. A node
+    /// with an object store also gets the handle that awaits its final restore point.
     fn start_services(
         &self,
         node: &Node,

@@ -14,7 +14,7 @@ use crate::config::{Limits, Options};
 use crate::service::prefault;
 use crate::storage::folder::Folder;
 
-/// The bytes of memory that an account needs, and that remain if accounts are kept in files.
+/// The bytes of memory that an account needs, normally and if accounts are kept in files.
 const ACCOUNT_BYTES: u64 = 180;
 const SPILLED_ACCOUNT_BYTES: u64 = 18;
 /// The bytes of memory that a pending transfer needs.

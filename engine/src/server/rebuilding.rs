@@ -1,7 +1,7 @@
-//! The thread that makes a chapter again from the stored log when no node and no store has it.
+//! The thread that rebuilds a chapter from the stored log when no node and no store has it.
 //!
-//! It works for the groups that its node leads, on one at a time and at the lowest priority. It only
-//! stores the chapter. The group's keeper then finds it there, and verifies it like any other.
+//! It works for the groups that its node leads, on one at a time and at the lowest priority. It only stores the
+//! chapter. The group's volume maintenance then finds it there, and verifies it like any other.
 //!
 //! - The replay's files are in a folder of their own, under a key that is never stored if the node
 //!   has keys. The work is given up before it fills the disk.
@@ -34,7 +34,7 @@ use crate::config::origin::Origin;
 use crate::server::ledgers;
 use crate::service::background::thread::ServiceThread;
 use crate::service::gateway::with_sessions;
-use crate::service::moments::{Moments, NodeStore, block_on};
+use crate::service::restore_points::{Moments, NodeStore, block_on};
 use crate::telemetry::notices::TARGET;
 
 /// The folder in the data folder that has the files of a replay.
@@ -43,15 +43,15 @@ const FOLDER: &str = "rebuilding";
 const SECOND: u64 = 1_000_000_000;
 const NICENESS: i32 = 19;
 
-/// The time between two looks at the node's troubles, and at the disk during a replay.
+/// The time between two checks of the node's troubles, and of the disk during a replay.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// The first and the longest pause before the same chapter is tried again. The first is longer than
-/// a keeper needs to find a chapter that has come back.
+/// volume maintenance needs to find a chapter that has come back.
 const PAUSE_NS_MIN: u64 = 60 * SECOND;
 const PAUSE_NS_MAX: u64 = 3_600 * SECOND;
 
-/// The number of looks in a row at which a group must lack no chapter for its replay to be given up.
+/// The number of consecutive checks at which a group must lack no chapter for its replay to be given up.
 const LOOKS_UNWANTED: u32 = 30;
 
 /// The free bytes on the disk that a replay leaves to the node.
@@ -63,7 +63,7 @@ const STOP_PATIENCE: Duration = Duration::from_millis(500);
 
 /// Everything that the thread needs.
 pub(super) struct Rebuilding {
-    /// The node and its store, as the maker of moments knows them.
+    /// The node and its store, as the maker of restore points knows them.
     pub(super) node: Moments,
     pub(super) dir: PathBuf,
     pub(super) previous_store: Option<String>,
@@ -77,10 +77,10 @@ pub(super) fn tidy(dir: &Path) {
     let _ = fs::remove_dir_all(dir.join(FOLDER));
 }
 
-/// The reason why an attempt has ended without its chapters, in the words of the log.
+/// The reason why an attempt has ended without its chapters, as it is logged.
 type Failure = Box<dyn std::error::Error>;
 
-/// The failure that the previous store is empty, so that its chapters and its log were never seen.
+/// The error for an empty previous store, whose chapters and log could therefore not be examined.
 #[derive(Debug, thiserror::Error)]
 #[error("{0} in --cold-previous is empty; check its address, and that its share is mounted")]
 struct EmptyStore(String);
@@ -193,8 +193,8 @@ impl Rebuilding {
         with_sessions(GroupId(group), ledger)
     }
 
-    /// Returns the cluster whose log the previous store has, and the time up to which that log is
-    /// this cluster's history.
+    /// Returns the cluster whose log the previous store has, and the time up to which that log
+    /// belongs to this cluster's timeline.
     async fn history_in_previous(&self, store: &Store) -> Result<(u64, u64), Failure> {
         let route = catalog::route(store, None).await?;
         let (cluster, own) = (route.moment.source().cluster, self.node.layout.cluster);
@@ -296,7 +296,7 @@ struct Watch<'a> {
     stop: &'a AtomicBool,
     group: u64,
     looked_at: u64,
-    /// The number of looks in a row at which the group lacked no chapter, or had another leader.
+    /// The number of consecutive checks at which the group lacked no chapter, or had another leader.
     unwanted: u32,
 }
 

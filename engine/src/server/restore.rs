@@ -17,10 +17,10 @@
 //! - The store is only read.
 //! - The folder cannot be started or formatted until the restore is complete. An interrupted restore
 //!   can be repeated, and keeps the files that it has fetched.
-//! - A standby is a restore that does not finish: [`follow`] applies each new moment, and
+//! - A standby is a restore that does not finish: [`follow`] applies each new restore point, and
 //!   [`restore`] on the same folder takes over.
-//! - A restore gives the time that it was asked for with its whole history, or fails. It goes back
-//!   to an earlier time only if that time is named.
+//! - A restore produces the requested time with its whole history, or fails. It goes back to an
+//!   earlier time only if that time is named.
 
 mod copy;
 mod core;
@@ -56,7 +56,7 @@ const FOLLOW_EVERY: Duration = Duration::from_millis(500);
 /// The least time between two checkpoints of a standby, in nanoseconds.
 const CHECKPOINT_EVERY_NS: u64 = 10_000_000_000;
 
-/// A standby spends at most one part in this many of its time on checkpoints.
+/// A standby spends at most the reciprocal of this number, as a share of its time, on checkpoints.
 const CHECKPOINT_SHARE: u64 = 10;
 
 /// A report of a running restore or standby. Times are in nanoseconds since the Unix epoch.
@@ -98,15 +98,15 @@ pub fn is_unfinished(dir: &Path) -> bool {
     Record::exists(dir) && !folder::is_described(dir)
 }
 
-/// Restores the time `at`, in nanoseconds since the Unix epoch, or else the newest moment. The other
-/// nodes must be restored to the time in the result.
+/// Restores the time `at`, in nanoseconds since the Unix epoch, or else the newest restore point.
+/// The other nodes must be restored to the time in the result.
 ///
 /// A standby that runs in the folder is stopped once that time has been found in the store, and the
 /// restore continues from its state. The time that a standby saved last needs no store.
 ///
 /// # Errors
-/// Fails if the options, the folder or the store cannot be used, or if the time is not kept. Without
-/// `at`, it also fails if the newest moment is lost, or is earlier than the standby's state.
+/// Fails if the options, the folder or the store cannot be used, or if the time is not kept. Without `at`, it
+/// also fails if the newest restore point is lost, or is earlier than the standby's state.
 pub fn restore(
     options: &RestoreOptions,
     at: Option<u64>,
@@ -180,7 +180,7 @@ fn restore_stored(
         source.check_newest(&route)?;
     }
     let mut run = Run::open(options, record::Backup::of(&route), true, report)?;
-    // A standby may have passed the route's moment meanwhile.
+    // A standby may have passed the route's restore point meanwhile.
     if at.is_none() && run.saved_at().is_some() {
         route = newest_route(&mut source, &run.applied())?;
         run.check_not_behind(&route)?;
@@ -195,8 +195,8 @@ fn newest_route(source: &mut Source, applied: &[u64]) -> Result<Route, RouteErro
     Ok(route.expect("nothing cancels it"))
 }
 
-/// Keeps the folder as a standby, which applies every new moment of the backup. It returns when a
-/// [`restore`] of the same folder takes over, or when `is_stopped` returns true.
+/// Keeps the folder as a standby, which applies every new restore point of the backup. It returns
+/// when a [`restore`] of the same folder takes over, or when `is_stopped` returns true.
 ///
 /// # Errors
 /// Fails if the folder or the keys cannot be used, or if the backup is not the expected one. A store
@@ -251,7 +251,7 @@ fn keeping_state(run: &mut Run<'_>, mut error: RestoreFailure) -> RestoreFailure
     error
 }
 
-/// Brings a standby to the newest moment.
+/// Brings a standby to the newest restore point.
 fn catch_up(
     options: &RestoreOptions,
     run: &mut Run<'_>,

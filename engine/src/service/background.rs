@@ -34,7 +34,7 @@ use crate::service::gateway::limits::SWEEP_NS;
 const TIMEOUT_NS: u64 = 2_000_000_000;
 /// The timeout of a call to another region, which may have to try several peering ports.
 const REMOTE_TIMEOUT_NS: u64 = 4_000_000_000;
-/// The time for which a region is not asked after a call to it has timed out.
+/// The time for which a region is skipped after a call to it has timed out.
 const SKIPPED_NS: u64 = 5_000_000_000;
 /// The pause after which the known leaders are no longer trusted.
 const STALE_NS: u64 = 250_000_000;
@@ -61,7 +61,7 @@ impl Calls {
         &self.shared.layout
     }
 
-    /// Returns the index of the own node in the layout.
+    /// Returns the index of the local node in the layout.
     pub(crate) fn place(&self) -> usize {
         self.shared.place
     }
@@ -93,7 +93,7 @@ impl Calls {
         self.port.send((ask, Consistency::Linearizable)).await
     }
 
-    /// Reads the own node's replica of a group.
+    /// Reads the local node's replica of a group.
     pub(crate) async fn read_local(&self, group: u64, operation: u8, body: Vec<u8>) -> Outcome {
         let ask = Ask {
             group,
@@ -103,8 +103,8 @@ impl Calls {
         self.port.send((ask, Consistency::Local)).await
     }
 
-    /// Returns the groups that have open transactions in the own node's replicas, each with its current
-    /// time. Cores that do not answer are left out.
+    /// Returns the groups that have open transactions in the local node's replicas, each with its
+    /// current time. Cores that do not answer are left out.
     pub(crate) async fn unfinished_groups(&self) -> Vec<(u64, u64)> {
         let (layout, mut groups) = (self.layout(), Vec::new());
         // Each core is addressed through its first group.
@@ -203,7 +203,7 @@ impl Runner {
         self.caller.filter(|_| self.open.contains_key(&id))
     }
 
-    /// Replaces the map by one that does no harm.
+    /// Replaces the map by one that has passed the check for harmful changes.
     pub fn change_map(&mut self, map: &Arc<Regions>) {
         self.coordinator.change_map(map, Routes::new());
         self.calls.shared.map.replace(Some(Arc::clone(map)));

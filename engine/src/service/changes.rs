@@ -48,8 +48,8 @@ impl Client {
     /// change yet.
     ///
     /// # Errors
-    /// Returns `UnknownCursor` if the ledger has gone back in time behind the cursor, so that a
-    /// reader never skips a transfer without noticing.
+    /// Returns `UnknownCursor` if the ledger has been restored to a time before the cursor, so that
+    /// a reader never skips a transfer without noticing.
     pub fn changes(
         &mut self,
         group: GroupId,
@@ -65,7 +65,7 @@ impl Source for Client {
     }
 }
 
-/// A place from which the ledgers of groups can be read: a cluster, or a copy from its backup.
+/// A source of the groups' ledgers: a cluster, or a copy from its backup.
 pub trait Source {
     /// Executes a read in one group, and returns its reply.
     ///

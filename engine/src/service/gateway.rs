@@ -88,7 +88,7 @@ pub(crate) struct GatewaySecurity {
 pub(crate) struct GatewaySetup {
     pub(crate) security: GatewaySecurity,
     pub(crate) remote: Option<Abroad>,
-    /// The bound on the staleness of reads, if the own node may answer them.
+    /// The bound on the staleness of reads, if the local node may answer them.
     pub(crate) stale_reads_ms: Option<u32>,
     pub(crate) lookup: Option<Lookup>,
     pub(crate) awake_ns: u64,

@@ -198,8 +198,8 @@ impl LedgerClient {
         }
     }
 
-    /// Returns a client with the same connections whose reads ask only the group of this ledger, and so
-    /// choose among duplicates. The ledger must be below `u32::MAX`.
+    /// Returns a client with the same connections whose reads query only the group of this ledger,
+    /// and so choose among duplicates. The ledger must be below `u32::MAX`.
     #[must_use]
     pub fn reading_group_of(self, ledger: u32) -> Self {
         Self {
@@ -281,8 +281,8 @@ impl LedgerClient {
         )
     }
 
-    /// Returns the balances that accounts had at given times, for at most 256 moments per call. An
-    /// account that did not exist at its moment is left out.
+    /// Returns the balances that accounts had at given times, for at most 256 queries per call. An
+    /// account that did not exist at the requested time is left out.
     ///
     /// # Errors
     /// `Busy`, `TooMuch`, `Closed`.

@@ -4,7 +4,7 @@
 //! remote         a gateway's view of the remote regions: their ledgers and addresses
 //! bank           the view of all regions that a node offers to its operators
 //! map_file       takes a changed file as the new map, unless that would do harm
-//! survey         asks all regions for their reports, and finds troubles and the fastest routes
+//! survey         queries all regions for their reports, and finds troubles and the fastest routes
 //! peering_port   accepts requests of other regions, by the rules in `transaction::border`
 //! foreign        blocking connections to peering ports, for the survey and for votes
 //! reconcile      settles the payments of all regions after a restore

@@ -41,7 +41,7 @@ pub const FORMAT_VERSION: u64 = 1;
 /// The format of an encrypted folder.
 const FORMAT_ENCRYPTED: u64 = 2;
 /// The format of a restored cluster's folder. A version that ignored its origin would join nodes of
-/// another history.
+/// another timeline.
 const FORMAT_RESTORED: u64 = 3;
 /// The format of a folder that is both, and the newest that `Folder::open` reads.
 const FORMAT_RESTORED_ENCRYPTED: u64 = 4;
@@ -235,9 +235,9 @@ impl Folder {
         Ok(Self::read(dir, cluster, |_| Ok(()))?.1)
     }
 
-    /// Returns the cluster's number and the places at which a program on this machine looks for its
-    /// nodes, beginning with the folder's own node. `given` has the addresses with which that node is
-    /// started. The folder is not locked, so the node may be running.
+    /// Returns the cluster's number and the addresses at which a program on this machine looks for
+    /// its nodes, beginning with the folder's own node. `given` has the addresses with which that
+    /// node is started. The folder is not locked, so the node may be running.
     ///
     /// # Errors
     /// Returns the errors of `peek`, and those of [`Addresses::read`].
@@ -332,8 +332,8 @@ impl Folder {
         self.origin.map_or(digest, |origin| origin.mix(digest))
     }
 
-    /// Returns true if this node founded a restored cluster, and a core has no state at all. Its
-    /// disk has then been replaced. Such nodes must not elect one another and begin an empty ledger.
+    /// Returns true if this node founded a restored cluster, and a core has no snapshot at all. Its disk has
+    /// then been replaced. Such nodes must not elect one another and begin an empty ledger.
     pub(crate) fn lacks_restored_state(&self, core: u16) -> bool {
         let is_manifest = |file: fs::DirEntry| {
             let name = file.file_name().to_str().and_then(Name::parse);

@@ -153,8 +153,9 @@ impl FolderKeys {
     }
 }
 
-/// Starts the thread that frees a core which faults under a SIGBUS handler of the host program. Such
-/// a core cannot reach its next turn, before which it would install our handler again itself.
+/// Starts the thread that reinstalls our SIGBUS handler if the host program has replaced it, because a core
+/// that faults under the other handler is stuck. Such a core cannot reach its next turn, before which it would
+/// install our handler again itself.
 fn keep_handler() -> Result<Sender<()>, EngineError> {
     let (alive, end) = channel();
     let keep = move || {

@@ -1,7 +1,7 @@
 //! The record in the data folder of what a node has found at its store's address.
 //!
-//! It keeps a node that starts while its share is unmounted from founding a store in the mount point.
-//! A record that is missing, damaged or of another address counts as none.
+//! It keeps a node that starts while its network file system is unmounted from creating a store in
+//! the mount point. A record that is missing, damaged or of another address counts as none.
 
 use std::fs::{self, File};
 use std::io::{self, Write};

@@ -76,7 +76,7 @@ pub(crate) fn check_space(dir: &Path, options: &FormatOptions) -> Result<(), Eng
     super::space::check(dir, &options.layout, prewritten_segments(options))
 }
 
-/// Creates a core's log in the folder `path`. `restored` has the states with which its groups begin.
+/// Creates a core's log in the folder `path`. `restored` has the snapshots with which its groups begin.
 pub(crate) fn create(
     path: &Path,
     options: &FormatOptions,

@@ -1,5 +1,5 @@
-//! The offload thread, one per core, which runs the [`Uploader`]. That stores sealed segments and
-//! states in the object store, reads old entries from it, and runs retention and chores.
+//! The offload thread, one per core, which runs the [`Uploader`]. That stores sealed segments and snapshots in
+//! the object store, reads old entries from it, and runs retention and store maintenance.
 //!
 //! - Cores submit requests and poll for results, and never block. The outstanding requests of each
 //!   core are bounded.
@@ -61,9 +61,9 @@ enum Order {
     /// Find the file that holds an entry. The numbers are the core's token, the group and the
     /// entry's index.
     Find(u64, u64, u64),
-    /// Carry out an order of the leader of this group.
+    /// Carry out a command of the leader of this group.
     Leader(u64, orders::Order),
-    /// Run the chores of these groups, which this node leads.
+    /// Run store maintenance for these groups, which this node leads.
     Tend(Vec<u64>),
     /// A request to the store has completed.
     Woken,
@@ -129,7 +129,7 @@ impl OffloadThread {
             let has_previous_store = previous.is_some();
             let mut settings = Settings::new(plan(history, options));
             (settings.policy, settings.is_encrypted) = (options.stay.policy(), is_secret);
-            // A share that cannot hold two files would download them again for every read.
+            // A core's share of the cache that cannot hold two files would download them again for every read.
             let least = options.cache.0.min(2 * history.of_core(0).file_bytes);
             settings.cache_bytes = least.max(options.cache.0 / u64::from(layout.cores));
             settings.resumes = uploads::of_core(dir, layout, core);
@@ -239,8 +239,8 @@ impl Drop for Coordinator {
     }
 }
 
-/// Returns the configuration of chores. Small files are merged up to the normal size of a sealed
-/// segment.
+/// Returns the configuration of store maintenance. Small files are merged up to the normal size of
+/// a sealed segment.
 fn plan(history: &ArchiveOptions, options: &ColdOptions) -> Plan {
     let shape = history.of_core(0);
     Plan {
@@ -306,7 +306,7 @@ impl StoreClient for OffloadClient {
     }
 
     fn tend(&mut self, groups: &[u64]) {
-        // If the thread has ended, no chores run any more.
+        // If the thread has ended, no store maintenance runs any more.
         let _ = self
             .offload_thread
             .0
@@ -353,7 +353,7 @@ struct Work<'a> {
     known_store: Option<(KnownStore, Expectation)>,
     statistics: &'a Statistics,
     notices: Notices,
-    /// The way back to the core, once that has connected.
+    /// The channels back to the core, once that has connected.
     core: Option<Core>,
     /// The Unix time in seconds and the text of the last refusal that was logged.
     said: (u64, Arc<str>),

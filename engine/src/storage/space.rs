@@ -12,7 +12,7 @@ use crate::storage::folder;
 /// space. The rest is for snapshots, chapters and the other users of the disk.
 pub(super) fn check(dir: &Path, layout: &Layout, segments: u32) -> Result<(), EngineError> {
     layout.check()?;
-    // The folder may not exist yet. A file system that does not tell its size is not checked.
+    // The folder may not exist yet. A file system that does not report its size is not checked.
     let mut folders = dir.ancestors().chain([Path::new(".")]);
     let disk = folders.find_map(|folder| rustix::fs::statvfs(folder).ok());
     let Some(disk) = disk.filter(|disk| disk.f_blocks > 0) else {

@@ -1,7 +1,7 @@
-//! The age of the backup, as one node knows it, and the trouble that a high age is.
+//! The age of the backup, as one node knows it, and the trouble that it reports if the age is high.
 //!
-//! The node that makes the moments measures the age. The others copy it from that node's status, and
-//! let it grow while they cannot. So every node has the figure, and a new leader continues from it.
+//! The node that makes the restore points measures the age. The others copy it from that node's status, and let
+//! it grow while they cannot. So every node has the figure, and a new leader continues from it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,7 +21,7 @@ const OLD_NS_MIN: u64 = 10 * SECOND;
 /// The factor by which that age grows before it is a failure, whatever the load.
 const FAILURE_FACTOR: u64 = 6;
 
-/// The name of the cause for which a cluster has no backup, although nothing has failed.
+/// The name of the cause that is reported when a cluster has no backup although nothing has failed.
 const LEVEL: &str = "level";
 /// The cause that is given when the maker names none.
 const SLOW: &str = "the store is slow";
@@ -36,21 +36,21 @@ struct Known {
     /// The ages from which the backup is a warning and a failure.
     old_ns: u64,
     failure_ns: u64,
-    /// The monotonic time before which the newest moment has every change. Without a moment, it is
-    /// the time since which one is awaited.
+    /// The monotonic time before which the newest restore point has every change. Without a restore
+    /// point, it is the time since which one is awaited.
     complete_at: i128,
     newest: Option<u64>,
     is_maker: bool,
-    /// The name and the description of the reason why the next moment is awaited.
+    /// The name and the description of the reason why the next restore point is awaited.
     cause: Option<(String, String)>,
     stop: Stop,
-    /// True if this node's store lacks a moment that the leader has stored in its own.
+    /// True if this node's store lacks a restore point that the leader has stored in its own.
     lacks_moment: bool,
     /// For each group, the last chapter that this node has failed to rebuild from the log.
     unrebuilt: BTreeMap<u64, Value>,
 }
 
-/// The progress of a node's wait for its last moment.
+/// The progress of a node's wait for its final restore point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stop {
     NotAsked,
@@ -59,8 +59,8 @@ enum Stop {
 }
 
 impl BackupAge {
-    /// Creates the knowledge of a node that has just started, given the usual period of moments and
-    /// that under a light load.
+    /// Creates the knowledge of a node that has just started, given the usual period of restore
+    /// points and that under a light load.
     pub(crate) fn new(every_ns: u64, light_every_ns: u64, now: Time) -> Self {
         let old_ns = every_ns.saturating_mul(OLD_PERIODS).max(OLD_NS_MIN);
         Self(Arc::new(Mutex::new(Known {
@@ -81,7 +81,7 @@ impl BackupAge {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records a report of this node's own moment maker.
+    /// Records a report of this node's own maker of restore points.
     pub(crate) fn made(&self, report: &Report, now: Time) {
         let mut known = self.known();
         if let Some(age) = report.age(now.0) {
@@ -90,7 +90,8 @@ impl BackupAge {
                 (None, false) => complete_at,
                 (None, true) => known.complete_at.min(complete_at),
                 (Some(_), false) => known.complete_at.max(complete_at),
-                // A new maker knows only the moment's time, and not for how long it had everything.
+                // A new maker knows only the restore point's time, and not for how long after that the backup
+                // stayed complete.
                 (Some(_), true) => known.complete_at,
             };
             known.newest = report.newest;
@@ -98,7 +99,7 @@ impl BackupAge {
         (known.is_maker, known.cause) = (true, report.obstacle().map(cause_of));
     }
 
-    /// Records that this node cannot start a moment maker.
+    /// Records that this node cannot start a maker of restore points.
     pub(crate) fn hindered(&self, obstacle: &Obstacle) {
         let mut known = self.known();
         (known.is_maker, known.cause) = (false, Some(cause_of(obstacle)));
@@ -134,12 +135,12 @@ impl BackupAge {
         };
     }
 
-    /// Returns the time of the newest moment that the node knows.
+    /// Returns the time of the newest restore point that the node knows.
     pub(crate) fn newest(&self) -> Option<u64> {
         self.known().newest
     }
 
-    /// Returns the time of the newest moment if the backup is up to date, so that it surely exists.
+    /// Returns the time of the newest restore point if the backup is up to date, so that it surely exists.
     pub(crate) fn current(&self, now: Time) -> Option<u64> {
         let known = self.known();
         let age = i128::from(now.0) - known.complete_at;
@@ -159,13 +160,13 @@ impl BackupAge {
         self.known().unrebuilt.insert(group, failure);
     }
 
-    /// Records the newest moment that a stopping node has found in the store.
+    /// Records the newest restore point that a stopping node has found in the store.
     pub(crate) fn found(&self, newest: Option<u64>) {
         let mut known = self.known();
         known.newest = known.newest.max(newest);
     }
 
-    /// Records that the node stops, and waits for its last moment at most until this time.
+    /// Records that the node stops, and waits for its final restore point at most until this time.
     pub(crate) fn begin_stop(&self, until: Time) {
         let mut known = self.known();
         if known.stop == Stop::NotAsked {
@@ -173,12 +174,12 @@ impl BackupAge {
         }
     }
 
-    /// Records that the store has the last moment.
+    /// Records that the store has the final restore point.
     pub(crate) fn end_stop(&self) {
         self.known().stop = Stop::Met;
     }
 
-    /// Returns the end of the wait for the last moment, while that wait lasts.
+    /// Returns the end of the wait for the final restore point, while that wait lasts.
     pub(crate) fn awaited_until(&self, now: Time) -> Option<Time> {
         match self.known().stop {
             Stop::Until(until) if now < until => Some(until),
@@ -186,7 +187,7 @@ impl BackupAge {
         }
     }
 
-    /// Returns the reason why the last moment is missing, if the node has waited for it in vain.
+    /// Returns the reason why the final restore point is missing, if the node has waited for it in vain.
     pub(crate) fn cause_of_lack(&self) -> Option<String> {
         let known = self.known();
         let cause = known.cause.as_ref().map_or(SLOW, |(_, cause)| cause);
@@ -213,7 +214,7 @@ impl BackupAge {
 
 impl Known {
     fn trouble(&self, age: u64, now: Time) -> Option<Trouble> {
-        // A cluster that was stopped needs a moment to catch up.
+        // A cluster that was stopped needs some time to catch up.
         if age.min(now.since(self.started)) < self.old_ns {
             return None;
         }
@@ -293,7 +294,7 @@ mod tests {
             age.to_json(at(117))["trouble"]["text"],
             "the backup lacks the last 20 s: node 3 leads group 0 and has no --cold"
         );
-        // Its own maker cannot read the store, and so knows no moment.
+        // Its own maker cannot read the store, and so knows no restore point.
         age.made(&Report::default(), at(118));
         let shown = age.to_json(at(127));
         assert_eq!(

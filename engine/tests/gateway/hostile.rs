@@ -134,8 +134,8 @@ fn half_messages_and_crowds_take_nobodys_place() {
     assert!(bank.count(0, "connections") <= CLIENT_CONNECTIONS_MAX as u64);
 }
 
-/// Returns a client that connects from 127.0.0.`host`, so that its origin differs from the usual
-/// 127.0.0.1.
+/// Returns a client that connects from 127.0.0.`host`, so that its client identity differs from the
+/// usual 127.0.0.1.
 fn caller_from(host: u8, bank: &Bank, client: u128) -> Caller {
     let mut caller = Caller::connect(bank.gateway(0), client);
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");

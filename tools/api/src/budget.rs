@@ -30,7 +30,7 @@ pub(crate) enum Destination {
     Group(u64),
     /// Another region, by its cluster's number.
     Region(u64),
-    /// More copies than a quorum, or a copy on a certain node, as the request's options ask.
+    /// More copies than a quorum, or a copy on a certain node, as the request's options demand.
     Copies(u32, u32),
 }
 
@@ -69,8 +69,8 @@ impl Budget {
         self.take_for(holder, amount, None)
     }
 
-    /// Takes a share for a write. The writes to the same destinations hold no more than stays free, so
-    /// those that wait always leave room for writes to other destinations.
+    /// Takes a share for a write. Together, the writes to the same destinations hold at most as
+    /// much as remains free, so those that wait always leave room for writes to other destinations.
     pub(crate) fn take_for(
         self: &Arc<Self>,
         holder: Option<Holder>,

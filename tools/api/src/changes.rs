@@ -23,7 +23,7 @@ use crate::records::TIMEOUT_MS_DEFAULT;
 use crate::response::{self, Body, Response};
 use crate::stopping::Stop;
 
-/// The time between two looks at the groups while nothing changes.
+/// The time between two polls of the groups while nothing changes.
 const POLL: Duration = Duration::from_millis(100);
 /// The time after which a silent stream sends a comment, so that proxies keep it open.
 const HEARTBEAT_NS: u64 = 15_000_000_000;

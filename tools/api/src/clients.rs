@@ -56,7 +56,7 @@ pub(crate) struct Clients {
     turn: AtomicUsize,
     /// The clients with a freshness or a durability, each made when it is first needed.
     demanding: Mutex<Vec<(Class, Demand, LedgerClient)>>,
-    /// The lock that lets one request at a time ask the cluster for its present members.
+    /// The lock that lets one request at a time query the cluster for its present members.
     discovery: tokio::sync::Mutex<()>,
     /// The map of regions, and the address of the gateway that reaches the other regions.
     region: Option<(Region, SocketAddr)>,

@@ -30,7 +30,7 @@ pub(crate) struct Parameters {
     pub(crate) after: Option<String>,
 }
 
-/// Parses a query, and the text that the path has at the place of the route's variable.
+/// Parses a query, and the text that the path has in place of the route's variable.
 pub(crate) fn parameters(
     route: &Route,
     variable: &str,

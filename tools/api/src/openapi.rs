@@ -18,7 +18,7 @@ some of them. An event's id is its idempotency key: after the error `outcome-unk
 connection, send the same request again. Every other error means that nothing has changed.";
 const UUID: &str = "[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}";
 
-/// The place at which a value occurs.
+/// The part of a request or a reply in which a value occurs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Place {
     Parameter,

@@ -4,8 +4,8 @@
 //! the timestamp of the page's last row, and the number of rows with that timestamp which were sent. The next
 //! page begins at that timestamp, and leaves those rows out.
 //!
-//! The gateway rather cuts a reply short than between two such rows. So a reply that lacks fewer rows than there
-//! are groups may not be the last.
+//! The gateway shortens a reply so that it does not end between two such rows. So a reply that
+//! lacks fewer rows than there are groups may not be the last.
 
 use crate::limits::ROWS_MAX;
 use crate::problem::{Problem, UNKNOWN_CURSOR, quoted};
@@ -21,7 +21,7 @@ const SENT_MAX: usize = ROWS_MAX / 2;
 #[derive(Clone, Copy)]
 pub(crate) struct Page {
     is_reversed: bool,
-    /// The most rows that the page may have, and the most that the ledger is asked for.
+    /// The most rows that the page may have, and the most that are requested from the ledger.
     limit: usize,
     pub(crate) asked: usize,
     /// The timestamp at which the page begins, and the number of rows with it that earlier pages had.

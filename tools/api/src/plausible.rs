@@ -47,7 +47,7 @@ pub(crate) fn check_parameter(name: &str, value: u128) -> Result<(), Problem> {
 /// Checks that a whole filter can select something.
 pub(crate) fn check_filter(of: &Record, filter: &[u8]) -> Result<(), Problem> {
     let value = |name: &str| of.value(name, filter);
-    // A program that pages by itself asks from one beyond its last row, which may be the last of its range.
+    // A program that pages by itself starts one beyond its last row, which may be the last of its range.
     let is_empty = |min, max, slack| {
         value(min)
             .zip(value(max))

@@ -1,4 +1,4 @@
-//! The table of the records that the API reads and writes, with the name and the place of each field.
+//! The table of the records that the API reads and writes, with the name and the offset of each field.
 //!
 //! The parser, the writer and the OpenAPI description all work from this table, so they agree.
 

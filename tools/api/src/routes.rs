@@ -186,8 +186,8 @@ impl Route {
         Some(self.path.split_once('{')?.1.split_once('}')?.0)
     }
 
-    /// Returns the text at the place of the variable if `path` is the route's. Without a variable,
-    /// that text is empty.
+    /// Returns the text at the position of the variable if `path` is the route's. Without a
+    /// variable, that text is empty.
     pub(crate) fn matches<'a>(&self, path: &'a str) -> Option<&'a str> {
         let Some((before, rest)) = self.path.split_once('{') else {
             return (path == self.path).then_some("");

@@ -20,7 +20,7 @@ pub(crate) struct Stopper {
     work: Mutex<mpsc::Receiver<()>>,
 }
 
-/// Tells a task that the stop has begun.
+/// Signals to a task that the stop has begun.
 #[derive(Clone, Debug)]
 pub(crate) struct Stop(watch::Receiver<bool>);
 

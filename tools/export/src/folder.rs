@@ -17,7 +17,7 @@ use crate::error::ExportError;
 
 /// The number of rows in a row group, which are held in memory.
 const GROUP_ROWS: usize = 1 << 16;
-/// The names of the export's own files. Readers of Parquet skip names that begin with a point.
+/// The names of the export's own files. Readers of Parquet skip names that begin with a dot.
 const LOCK: &str = ".lock";
 const UNFINISHED: &str = ".unfinished";
 

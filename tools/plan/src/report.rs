@@ -4,16 +4,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::world::Loss;
 
-/// The best placement of a bank, with the predicted latencies and the way there.
+/// The best placement of a bank, with the predicted latencies and the commands that lead to it.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Plan {
     /// The regions, followed by the decision clusters.
     pub clusters: Vec<Cluster>,
-    /// The latency of payments abroad as the bank runs now, if that is known.
+    /// The latency of payments between regions as the bank runs now, if that is known.
     pub abroad_now: Option<Abroad>,
-    /// The latency of payments abroad under the plan, unless there is only one region.
+    /// The latency of payments between regions under the plan, unless there is only one region.
     pub abroad: Option<Abroad>,
     /// The predicted median for each pair of regions, and for each region's local payments.
     pub pairs: Vec<Pair>,
@@ -36,7 +36,7 @@ pub struct Cluster {
     pub survive: Loss,
     /// Its present placement, if it runs.
     pub now: Option<Placement>,
-    /// Its planned placement. That is the present one if no other gains a tenth.
+    /// Its planned placement. That is the present one unless another is faster by a tenth.
     pub planned: Placement,
     /// The reason why no placement survives the loss. The planned one is then only the fastest.
     pub obstacle: Option<String>,

@@ -1,4 +1,4 @@
-//! The question that a plan answers, and the reasons why it may have no answer.
+//! The request for a plan, and the reasons why there may be no plan.
 
 use crate::world::Loss;
 
@@ -21,7 +21,7 @@ pub struct Cluster {
     pub permitted: Vec<usize>,
     /// The number of replicas that a region is to have, each at a site of its own.
     pub replicas: usize,
-    /// The name of the decision cluster that a running region asks first, or `None` if it decides itself.
+    /// The name of the decision cluster that a running region prefers, or `None` if it decides itself.
     pub decider: Option<String>,
 }
 

@@ -253,8 +253,8 @@ impl Planner<'_> {
         placements.into_iter().map(name).collect()
     }
 
-    /// Returns the latency of every pair, and the summary of those abroad. Each pair takes the best of its
-    /// payer's `deciders`, and a payer without any decides itself.
+    /// Returns the latency of every pair, and the summary of those between regions. Each pair takes
+    /// the best of its payer's `deciders`, and a payer without any decides itself.
     fn predict(&self, leaders: &[Leader], deciders: &[Vec<Leader>]) -> (Vec<Pair>, Option<Abroad>) {
         let (mut pairs, mut sum, mut weights, regions) = (Vec::new(), 0, 0, &self.request.regions);
         for (payer, payee) in self::pairs(leaders.len()) {

@@ -70,7 +70,7 @@ impl Tables {
         all
     }
 
-    /// Returns the lowest mean latency abroad over all choices of one or two deciders.
+    /// Returns the lowest mean latency between regions over all choices of one or two deciders.
     fn best_mean(&self, request: &Request, leaders: &[(usize, u64)]) -> Option<u64> {
         let deciders = self.placements(
             &request.decider_sites,

@@ -17,7 +17,7 @@ use crate::stored::{self, ReadError, Recorded};
 /// One step in the life of a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// It was made, as a single-phase or pending transfer, or posted abroad.
+    /// It was made, as a single-phase or pending transfer, or posted in another region.
     Made,
     /// It has posted the pending transfer with this id.
     Posted(u128),

@@ -55,7 +55,7 @@ impl Accepted {
 }
 
 /// Returns the state of a group's rules, and its oldest version that has at least this number. The
-/// number 0 asks for no version.
+/// number 0 requests no version.
 ///
 /// # Errors
 /// Fails if the group does not answer.

@@ -3,7 +3,7 @@
 /// The number of characters of the user's text that a message quotes.
 const QUOTED_MAX: usize = 60;
 
-/// A fault with its place and its remedy.
+/// A fault with its location and its remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Fault {

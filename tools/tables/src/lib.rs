@@ -51,7 +51,7 @@ fn decode(bytes: &[u8]) -> Result<String, Fault> {
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => transaction::syntax::decode(bytes),
         [1..=255, 0, ..] => with_mark([0xff, 0xfe]),
         [0, 1..=255, ..] => with_mark([0xfe, 0xff]),
-        // Of the code pages' own letters, only currencies and the marks between thousands can occur in a value.
+        // Of the code pages' own letters, only currencies and thousands separators can occur in a value.
         _ => transaction::syntax::decode(bytes).or_else(|_| {
             let letter = |byte: &u8| match byte {
                 0x80 => '€',

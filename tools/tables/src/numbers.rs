@@ -21,13 +21,13 @@ const MARKS: [char; 2] = ['.', ','];
 #[non_exhaustive]
 pub struct Notation {
     /// The number of decimal places of the ledger's smallest unit, such as 2 for cents. Without it,
-    /// an amount counts smallest units and has no decimal mark.
+    /// an amount counts smallest units and has no decimal separator.
     pub decimals: Option<u8>,
-    /// The decimal mark, if the user has named it.
+    /// The decimal separator, if the user has named it.
     pub mark: Option<char>,
 }
 
-/// One way to read a number: its digits before the decimal mark, and those after it.
+/// One way to read a number: its digits before the decimal separator, and those after it.
 #[derive(PartialEq, Eq)]
 struct Reading<'a> {
     whole: String,
@@ -44,8 +44,8 @@ impl Reading<'_> {
     }
 }
 
-/// Returns a cell's value without spaces and quotes, and without the marks that make a spreadsheet
-/// keep it as text.
+/// Returns a cell's value without spaces and quotes, and without the characters that make a
+/// spreadsheet keep it as text.
 pub(crate) fn bare(cell: &str) -> &str {
     let text = cell.trim();
     let quoted = text.strip_prefix('=').unwrap_or(text).strip_prefix('"');
@@ -81,7 +81,7 @@ fn is_digits(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// Reads a number on the assumption that `mark` is its decimal mark.
+/// Reads a number on the assumption that `mark` is its decimal separator.
 fn reading(text: &str, mark: char) -> Option<Reading<'_>> {
     let (whole, fraction) = match text.split_once(mark) {
         Some((_, fraction)) if !is_digits(fraction) => return None,
@@ -137,7 +137,7 @@ fn without_exponent(text: &str) -> Option<Reading<'static>> {
     })
 }
 
-/// Returns the different readings of a number with one of these decimal marks.
+/// Returns the different readings of a number with one of these decimal separators.
 fn readings<'a>(text: &'a str, marks: &[char]) -> Vec<Reading<'a>> {
     let mut all = Vec::from_iter(marks.iter().filter_map(|mark| reading(text, *mark)));
     all.dedup();
@@ -194,7 +194,7 @@ pub fn plain(text: &str) -> Option<u128> {
     }
 }
 
-/// Parses an id or another whole number in a cell, where it may also have marks between thousands.
+/// Parses an id or another whole number in a cell, where it may also have thousands separators.
 ///
 /// # Errors
 /// Fails if the text is no such number, or has two readings.

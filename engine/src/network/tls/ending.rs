@@ -1,8 +1,8 @@
-//! Reports certificates that end soon: a process's own, and those of its authorities.
+//! Reports certificates that expire soon: a process's own, and those of its authorities.
 //!
-//! "Soon" is a share of the certificate's lifetime, up to a fixed number of days. The shares lie
-//! behind the points at which automatic issuers renew, which is at half or two thirds of the
-//! lifetime.
+//! "Soon" is a share of the certificate's lifetime, up to a fixed number of days. A report thus
+//! comes only after automatic issuers should have renewed, which they do at half or two thirds of
+//! the lifetime.
 
 use net::tls::certificate::{Link, Period};
 use net::tls::fault::Date;
@@ -29,8 +29,8 @@ fn urgency(since: u64, until: u64, now: u64) -> Option<Urgency> {
 }
 
 impl Tls {
-    /// Returns a trouble for the most urgent of the certificates that end soon after `now`. `whose`
-    /// names the process's own certificate.
+    /// Returns a trouble for the most urgent of the certificates that expire soon after `now`.
+    /// `whose` names the process's own certificate.
     pub(crate) fn ending(&self, whose: &str, now: u64) -> Option<Trouble> {
         let periods = self.credentials().periods().into_iter();
         let near = periods.filter_map(|one| Some((urgency(one.since, one.until, now)?, one)));

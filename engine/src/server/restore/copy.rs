@@ -55,9 +55,9 @@ impl GroupCopy {
         })
     }
 
-    /// Brings the copy to the mark of a route's moment, and compares its digest with the cluster's.
-    /// `progress` is called with the bytes of each step. Like a restore, it does without an object
-    /// that is lost if it can, and logs that.
+    /// Brings the copy to the backup barrier of a route's restore point, and compares its digest
+    /// with the cluster's. `progress` is called with the bytes of each step. Like a restore, it
+    /// does without an object that is lost if it can, and logs that.
     ///
     /// # Errors
     /// Fails if an object or the folder cannot be used, or if the digests differ.
@@ -83,7 +83,7 @@ impl GroupCopy {
             )
         };
         let mut files = Files::new(store, &mut self.archive, progress);
-        // The route's own time may cut the log before the mark, where no digest is known.
+        // The route's own time may cut the log before the barrier, where no digest is known.
         let group = self.replay.group() as usize;
         let (mut part, mut causes) = (route.groups[group].clone(), Vec::<ObjectError>::new());
         while let Err(error) = (self.replay.advance(&mut files, &machine, &part, u64::MAX)).await {

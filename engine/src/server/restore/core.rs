@@ -39,11 +39,11 @@ impl OldHistory {
     }
 }
 
-/// Where a core's groups must get to, and what is done on the way.
+/// The target of a core's groups, and the options for reaching it.
 #[derive(Clone, Copy)]
 pub(super) struct Goal<'a> {
     pub(super) route: &'a Route,
-    /// True if each group is compared with its mark at the end.
+    /// True if each group is compared with the digest of its backup barrier at the end.
     pub(super) verifies: bool,
     pub(super) old_history: OldHistory,
 }
@@ -56,7 +56,7 @@ pub(super) struct Core {
     pub(super) replays: Vec<Replay<Sessions<Ledger>>>,
     /// The core's own connection to the store, once it has needed one.
     pub(super) source: Option<Source>,
-    /// The states that the core has written last.
+    /// The snapshots that the core has written last.
     pub(super) written: Vec<Manifest>,
     /// The defects of the old history that were found and not reported yet.
     pub(super) findings: Vec<Finding>,
@@ -129,7 +129,7 @@ impl Core {
         })
     }
 
-    /// Checks that the disk has the old history of the core's groups, without asking the store.
+    /// Checks that the disk has the old history of the core's groups, without contacting the store.
     pub(super) fn complete_alone(
         &mut self,
         old_history: OldHistory,
@@ -145,7 +145,7 @@ impl Core {
         })
     }
 
-    /// Saves the states of the core's groups.
+    /// Saves the snapshots of the core's groups.
     pub(super) fn checkpoint(&mut self, machine: NewMachine<'_>) -> Result<(), ReplayError> {
         self.written.clear();
         run_locally(async |store| {
@@ -157,7 +157,7 @@ impl Core {
         })
     }
 
-    /// Writes the states with which the core's groups begin in the new cluster.
+    /// Writes the snapshots with which the core's groups begin in the new cluster.
     pub(super) fn finish(
         &mut self,
         machine: NewMachine<'_>,
@@ -193,12 +193,12 @@ impl Core {
         crate::config::files::sync_dir(&self.dir)
     }
 
-    /// Deletes the files that these states do not need.
+    /// Deletes the files that these snapshots do not need.
     pub(super) fn keep_only(&mut self, states: &[Manifest]) -> Result<(), ReplayError> {
         Ok(backup::replay::remove_all_but(&mut self.archive, states)?)
     }
 
-    /// Deletes the files that the states which were written last do not need.
+    /// Deletes the files that the snapshots which were written last do not need.
     pub(super) fn tidy(&mut self) -> Result<(), ReplayError> {
         self.keep_only(&self.written.clone())
     }

@@ -60,7 +60,7 @@ pub enum RestoreFailure {
         /// The newest time that the store can restore.
         stored: u64,
     },
-    /// The store has another history than the one that the folder has followed.
+    /// The store has another timeline than the one that the folder has followed.
     #[error(
         "the store has the backup of another cluster with the number {cluster}, or of a copy of it that went another way"
     )]

@@ -1,5 +1,5 @@
-//! The file `restore.json`, which marks a folder as an unfinished restore, and the file `take-over`,
-//! which asks a standby to stop.
+//! The file `restore.json`, which marks a folder as an unfinished restore, and the file
+//! `take-over`, which signals a standby to stop.
 //!
 //! The record is written before any other file of a restore, and is removed after the folder's
 //! description. It holds the standby's checkpoint, so that all groups change to a new one at once.
@@ -52,11 +52,11 @@ impl Backup {
     }
 }
 
-/// The moment that a folder has reached, by which it recognizes its history in a store.
+/// The restore point that a folder has reached, by which it recognizes its timeline in a store.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Reached {
     pub(super) time: u64,
-    /// The index and the time of each group's mark.
+    /// The index and the time of each group's backup barrier.
     pub(super) marks: Vec<(u64, u64)>,
 }
 
@@ -81,11 +81,11 @@ pub(super) struct Record {
     pub(super) cores: u16,
     segment_bytes: Option<u64>,
     prewrite_bytes: u64,
-    /// True if the process that holds the folder stops when it is asked to.
+    /// True if the process that holds the folder stops on request.
     follows: bool,
     /// The time of the saved state, and the encoded manifest of each group.
     pub(super) checkpoint: Option<(u64, Vec<Vec<u8>>)>,
-    /// The moment of the saved state. The record of an earlier release has none.
+    /// The restore point of the saved state. The record of an earlier release has none.
     #[serde(default)]
     pub(super) reached: Option<Reached>,
     /// The origin in the identity of the store, once the folder has seen one.

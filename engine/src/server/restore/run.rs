@@ -44,9 +44,9 @@ pub(super) struct Run<'a> {
     cores: Vec<Core>,
     /// The time at which all groups are, or `None` if they are not at one time.
     time: Option<u64>,
-    /// The last moment that all groups have reached.
+    /// The last restore point that all groups have reached.
     reached: Option<Reached>,
-    /// False for a standby, which cannot afford a snapshot to verify each moment.
+    /// False for a standby, which cannot afford a snapshot to verify each restore point.
     finishes: bool,
     keys: Option<FolderKeys>,
     _lock: Lock,
@@ -129,12 +129,12 @@ impl<'a> Run<'a> {
         all.iter().map(|replay| replay.applied()).collect()
     }
 
-    /// Fails if a route belongs to another history than the one that the folder has.
+    /// Fails if a route belongs to another timeline than the one that the folder has.
     pub(super) fn check(&self, source: &mut Source, route: &Route) -> Result<(), RestoreFailure> {
         check_history(&self.record, self.reached.as_ref(), source, route)
     }
 
-    /// Fails if the folder has a later state than a route to the newest moment.
+    /// Fails if the folder has a later state than a route to the newest restore point.
     pub(super) fn check_not_behind(&self, route: &Route) -> Result<(), RestoreFailure> {
         let reached = self.reached.as_ref().map(|reached| reached.time);
         check_not_behind(self.time.or(reached).or(self.saved_at()), route)
@@ -304,7 +304,7 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Returns the states that the cores have written last, in the order of the groups.
+    /// Returns the snapshots that the cores have written last, in the order of the groups.
     fn written(&self) -> Vec<&Manifest> {
         let mut all = Vec::from_iter(self.cores.iter().flat_map(|core| &core.written));
         all.sort_by_key(|manifest| manifest.group);
@@ -369,7 +369,7 @@ fn continued(options: &RestoreOptions, new: &Record) -> Result<Option<Record>, R
     Ok(Some(earlier))
 }
 
-/// Fails unless a route belongs to the history in which a folder has reached a moment.
+/// Fails unless a route belongs to the timeline in which a folder has reached a restore point.
 pub(super) fn check_history(
     record: &Record,
     reached: Option<&Reached>,
@@ -394,7 +394,7 @@ pub(super) fn check_history(
     }
 }
 
-/// Fails if a standby at this time would go back by following a route to the newest moment.
+/// Fails if a standby at this time would go back by following a route to the newest restore point.
 pub(super) fn check_not_behind(time: Option<u64>, route: &Route) -> Result<(), RestoreFailure> {
     let later = time.filter(|time| *time > route.time);
     later.map_or(Ok(()), |standby_at| {

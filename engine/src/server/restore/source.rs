@@ -22,7 +22,7 @@ use crate::config::error::EngineError;
 use crate::storage::keys::{Provider, read_cold_keys};
 
 /// The attempts of a request while a route is sought, which end within about two seconds if the
-/// store refuses connections. Downloads have the usual patience.
+/// store refuses connections. Downloads have the usual number of retries.
 const ROUTE_ATTEMPTS: u32 = 5;
 
 /// The longest time between two polls of a procedure, in nanoseconds.
@@ -157,7 +157,7 @@ impl Source {
         drive(runner, procedure, wait)
     }
 
-    /// Returns a route that does without the objects in `lost`.
+    /// Returns a route that avoids the objects in `lost`.
     pub(super) fn route(
         &mut self,
         at: Option<u64>,
@@ -168,8 +168,8 @@ impl Source {
         })
     }
 
-    /// Returns a route to the newest moment, for groups that have applied these indexes. Returns
-    /// `None` if it was cancelled.
+    /// Returns a route to the newest restore point, for groups that have applied these indexes.
+    /// Returns `None` if it was cancelled.
     pub(super) fn route_onward(
         &mut self,
         applied: &[u64],
@@ -178,7 +178,7 @@ impl Source {
         let mut manifests = std::mem::take(&mut self.manifests);
         let route = self.run_unless(is_cancelled, async |store| {
             let store = store.with_attempts(ROUTE_ATTEMPTS);
-            // A group without any state is restored faster from a base.
+            // A group without any state is restored faster from a base snapshot.
             let onward = match applied.iter().all(|index| *index == 0) {
                 true => Ok(None),
                 false => standby::route_onward(&store, applied, &mut manifests).await,
@@ -204,7 +204,7 @@ impl Source {
         })
     }
 
-    /// Returns true if it is time for a standby to look for a new moment.
+    /// Returns true if it is time for a standby to look for a new restore point.
     pub(super) fn is_due(&mut self, is_cancelled: &dyn Fn() -> bool) -> bool {
         let mut manifests = std::mem::take(&mut self.manifests);
         let mut pace = std::mem::take(&mut self.pace);
@@ -216,7 +216,7 @@ impl Source {
     }
 }
 
-/// Runs a procedure that needs the time of a store, but none of its objects.
+/// Runs a procedure that uses the clock of a store, but none of its objects.
 pub(super) fn run_locally<T>(procedure: impl AsyncFnOnce(&Store) -> T) -> T {
     let wait = |time| {
         std::thread::park_timeout(time);

@@ -1,4 +1,4 @@
-//! The thread of a background service, which is told to stop when its handle is dropped.
+//! The thread of a background service, which is signalled to stop when its handle is dropped.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, channel};

@@ -4,7 +4,7 @@
 //! 0_120000-0-5f3c09d1a2b47e66_1798520000000000000-1a2b3c4d.3__1798520000000000007-99e0c1d2
 //! ```
 //!
-//! Points separate the groups that the reader has seen something of. Each has its number, the
+//! Dots separate the groups from which the reader has seen events. Each has its number, the
 //! [`Cursor`] of its last change, and the timestamp and a hash of its last account. The position
 //! before everything is written `start`.
 

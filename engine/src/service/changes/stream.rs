@@ -21,7 +21,7 @@ use crate::service::changes::cursor::Cursor;
 use crate::service::changes::position::{AccountMark, InGroup, Position};
 use crate::service::changes::{ChangesError, Source};
 
-/// The fewest changes that a read of one group asks for.
+/// The fewest changes that a read of one group requests.
 const PAGE_MIN: usize = 16;
 
 /// The creation of an account, or a change.
@@ -128,8 +128,8 @@ impl Stream {
     /// read. The next call then reads all groups again.
     ///
     /// # Errors
-    /// Returns `UnknownPosition` if a group has gone back in time behind the position. After the
-    /// error `Client`, the call can be repeated.
+    /// Returns `UnknownPosition` if a group has been restored to a time before the position. After
+    /// the error `Client`, the call can be repeated.
     pub fn read(
         &mut self,
         source: &mut impl Source,

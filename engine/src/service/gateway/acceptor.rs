@@ -39,7 +39,7 @@ pub(super) struct Outlet {
     waker: Arc<Waker>,
 }
 
-/// Creates the way for new connections to the thread with this waker.
+/// Creates the channel that carries new connections to the thread with this waker.
 pub(super) fn way_to(waker: Arc<Waker>) -> (Outlet, Inlet) {
     let ((sender, arrivals), load) = (sync_channel(CLIENT_CONNECTIONS_MAX), Arc::default());
     let outlet = Outlet {
@@ -64,7 +64,7 @@ impl Inlet {
         Some(arrival)
     }
 
-    /// Tells the acceptor how many of the connections that have arrived are still open.
+    /// Reports to the acceptor how many of the connections that have arrived are still open.
     pub(super) fn has_open(&mut self, open: u64) {
         if open != self.arrived {
             self.load.fetch_sub(self.arrived - open, Relaxed);

@@ -3,9 +3,9 @@
 //! - A client loses its connection if it sends an invalid message, stalls in the middle of one, or
 //!   does not read its replies. Other clients are not affected.
 //! - The number of connections is limited. At the limit, a new connection replaces the oldest one
-//!   that has not sent a valid message yet. If there is none, the origin (holder, user or address)
-//!   with the most connections loses its longest idle one. If the new connection comes from that
-//!   origin, the new one is closed.
+//!   that has not sent a valid message yet. If there is none, the client identity (holder, user or
+//!   address) with the most connections loses its longest idle one. If the new connection comes
+//!   from that client identity, the new one is closed.
 
 mod refused;
 mod secured;
@@ -137,8 +137,8 @@ impl ClientConnections {
         self.admit(stream, address, None, registry, now)
     }
 
-    /// Acts as [`Self::accept`] for a connection whose `user` may have been checked. A stranger
-    /// needs a certificate.
+    /// Acts as [`Self::accept`] for a connection whose `user` may have been checked. A user who is
+    /// not allowed needs a certificate.
     pub(crate) fn admit(
         &mut self,
         mut stream: TcpStream,
@@ -202,8 +202,8 @@ impl ClientConnections {
     }
 
     /// Closes a connection to free a slot, and returns the slot's index. Chooses the oldest
-    /// connection without a valid message, or else the longest idle one of the origin with the most
-    /// connections.
+    /// connection without a valid message, or else the longest idle one of the client identity with
+    /// the most connections.
     fn crowd_out(&mut self, newcomer: Origin) -> Option<usize> {
         let strangers = self
             .places
@@ -242,8 +242,8 @@ impl ClientConnections {
             .filter(|connection| connection.id.turn == id.turn)
     }
 
-    /// Returns the connection's id after a read. Its origin changes once, from its address to its
-    /// certificate's holder, before its first message.
+    /// Returns the connection's id after a read. Its client identity changes once, from its address
+    /// to its certificate's holder, before its first message.
     pub(crate) fn identified(&self, id: ClientConnectionId) -> ClientConnectionId {
         let open = self.places[id.place as usize].as_ref().map(|open| &open.id);
         let mut known = open.into_iter().chain(self.gone.iter().rev());

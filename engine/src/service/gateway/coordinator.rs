@@ -9,7 +9,7 @@
 //! ```text
 //! requests          the table of client requests, each a `client_request` that decides its next step
 //! client_sessions   the cache of sessions, client affinity and keep-alives
-//! reads, claims     the memory and the windows of reads, and which gateway executes each
+//! reads             the memory and the windows of reads; `read_leases` decides which gateway executes each
 //! sub_requests      retries and timeouts; its `routing` chooses the nodes
 //! replies, notes    the messages to clients, and the lines for the log
 //! ```
@@ -21,13 +21,13 @@
 //! - A sub-request is retried until it is answered. Retries are safe, because a group executes a
 //!   write only once per session and request number.
 //! - The first answer to a sub-request counts, and later ones are ignored.
-//! - Nodes are identified by their `place`, which is their index in the layout.
+//! - Nodes are identified by their index in the layout, which the public interface calls `place`.
 //! - Each thread of a gateway and each ledger client has one coordinator, and so has each
 //!   background service.
 
+mod affinity;
 mod answers;
 pub(crate) mod calls;
-mod claims;
 mod client_request;
 mod client_sessions;
 mod closing;
@@ -40,6 +40,7 @@ pub(crate) mod notes;
 mod phases;
 mod plan;
 mod presence;
+mod read_leases;
 mod reads;
 mod replies;
 mod requests;
@@ -49,7 +50,6 @@ mod stale_reads;
 #[cfg(test)]
 mod strangers;
 mod sub_requests;
-mod ways;
 pub(crate) mod withdrawal;
 
 use std::sync::Arc;
@@ -67,10 +67,10 @@ use transaction::regions::Regions;
 use transaction::routes::Routes;
 
 use crate::config::{Layout, NodeAddress, cluster_number};
-use crate::service::gateway::coordinator::claims::ReadClaims;
 use crate::service::gateway::coordinator::client_request::ClientRequest;
 use crate::service::gateway::coordinator::client_sessions::{ClientSessions, Known};
 use crate::service::gateway::coordinator::notes::{Note, Notes};
+use crate::service::gateway::coordinator::read_leases::ReadClaims;
 use crate::service::gateway::coordinator::reads::Reads;
 use crate::service::gateway::coordinator::replies::Replies;
 use crate::service::gateway::coordinator::requests::Requests;
@@ -86,20 +86,20 @@ use crate::service::gateway::shapes::shape_of;
 use crate::service::gateway::{limits, once};
 use crate::service::region::remote::Abroad;
 
-/// The time in a ping with which a ledger client asks whether its read is in progress. TigerBeetle's
-/// clients send a reading of their clock, which never gets that far.
+/// The time in a ping with which a ledger client queries whether its read is in progress.
+/// TigerBeetle's clients send a reading of their clock, which never gets that far.
 pub(crate) const IS_READING: u64 = u64::MAX;
-/// The time in the pong that says yes. Any other pong repeats the time of its ping.
+/// The time in a pong which confirms that the read is in progress. Any other pong repeats the time of its ping.
 pub(crate) const READING: u64 = u64::MAX - 1;
 
-/// The id of a client connection: its slot in the gateway's table, a serial number, and its origin.
+/// The id of a client connection: its slot in the gateway's table, a serial number, and its client identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ClientConnectionId {
     /// The index of the connection's slot.
     pub place: u32,
     /// The serial number that distinguishes this connection from earlier ones in the same slot.
     pub turn: u64,
-    /// The client's source address, reduced to an origin.
+    /// The client's source address, reduced to a client identity.
     pub origin: Origin,
 }
 
@@ -229,7 +229,7 @@ impl Coordinator {
         abroad.refresh().then_some(abroad)
     }
 
-    /// Says from whom the messages and requests come that the coordinator gets from now on.
+    /// Sets the caller to whom the following messages and requests are attributed.
     pub const fn act_for(&mut self, caller: Option<Caller>) {
         self.requests.has_callers |= caller.is_some();
         self.requests.next_caller = caller;

@@ -64,7 +64,7 @@ impl Counters {
         let _ = self.notices.set(notices);
     }
 
-    /// Keeps the gateway from accepting clients while its node may be a copy started for a trial.
+    /// Keeps the gateway from accepting clients while its node may be a test copy of another node.
     pub(crate) fn withhold(&self, is_withheld: bool) {
         self.is_withheld.store(is_withheld, Ordering::Relaxed);
     }
@@ -99,7 +99,7 @@ counters! {
     /// The number of requests dropped because they were duplicates of a request in flight, were
     /// outdated, or exceeded a connection's limits.
     ignored,
-    /// The number of registrations dropped by the rate limit of their origin.
+    /// The number of registrations dropped by the rate limit of their client identity.
     flooded,
     /// Requests left to the leader's gateway.
     left_to_leader,

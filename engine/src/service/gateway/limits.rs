@@ -10,8 +10,8 @@ use shard::limits::{SESSIONS_MAX, WAITING_BYTES_MAX};
 const MILLISECOND: u64 = 1_000_000;
 const SECOND: u64 = 1000 * MILLISECOND;
 
-/// The maximum number of client connections. At the limit, a new connection replaces the oldest one
-/// without a valid message, or else the longest idle one of the origin with the most connections.
+/// The maximum number of client connections. At the limit, a new connection replaces the oldest one without a
+/// valid message, or else the longest idle one of the client identity with the most connections.
 pub const CLIENT_CONNECTIONS_MAX: usize = 256;
 /// Bytes read from one connection before the others get their turn.
 pub const READ_PER_TURN: usize = 2 * MESSAGE_BYTES_MAX;
@@ -35,14 +35,14 @@ pub(crate) const JOINED_BYTES_MAX: usize = 64 << 10;
 pub(crate) const JOINED_NS: u64 = 30 * SECOND;
 /// Sessions that one connection may register.
 pub const REGISTERS_PER_CONNECTION: u32 = 64;
-/// The burst of sessions that one origin may register at all threads together. One more is allowed after each
-/// [`REGISTER_EVERY_NS`]. The burst is twice the size of a group's session table, since more would
-/// only evict earlier sessions.
+/// The burst of sessions that one client identity may register at all threads together. One more is
+/// allowed after each [`REGISTER_EVERY_NS`]. The burst is twice the size of a group's session
+/// table, since more would only evict earlier sessions.
 pub const REGISTERS_PER_ORIGIN: u64 = 2 * SESSIONS_MAX as u64;
-/// Time after which an origin may register one session more.
+/// Time after which a client identity may register one session more.
 pub const REGISTER_EVERY_NS: u64 = 50 * MILLISECOND;
-/// The maximum number of origins that the registration rate limit tracks. While the table is full,
-/// further origins cannot register.
+/// The maximum number of client identities that the registration rate limit tracks. While the table
+/// is full, further client identities cannot register.
 pub const ORIGINS_MAX: usize = 4096;
 /// The maximum total bytes of requests in flight. Above it, the gateway stops reading from clients
 /// (backpressure).
@@ -64,13 +64,13 @@ pub(crate) const READ_WINDOWS_MAX: usize = 256;
 /// The bytes that are reserved for answers to reads, above which only a connection's first read
 /// begins.
 pub(crate) const READ_BYTES_MAX: usize = 64 * MESSAGE_BYTES_MAX;
-/// The bytes of the requests to read and of their sub-requests, above which only small ones are
-/// taken. Slow reads could otherwise reach [`REQUEST_BYTES_MAX`], and so stop all other requests.
-/// An origin's own bytes count twice, so that it leaves at least half to the others.
+/// The bytes of the read requests and of their sub-requests, above which only small ones are taken.
+/// Slow reads could otherwise reach [`REQUEST_BYTES_MAX`], and so stop all other requests. A client
+/// identity's own bytes count twice, so that it leaves at least half to the others.
 pub(crate) const READ_REQUEST_BYTES_MAX: usize = REQUEST_BYTES_MAX / 2;
-/// The bytes of a request to read and of its sub-requests, up to which it counts as small.
+/// The bytes of a read request and of its sub-requests, up to which it counts as small.
 pub(crate) const READ_SMALL_BYTES: usize = 4096;
-/// The interval at which a core is asked whether a slow read is still in progress.
+/// The interval at which a core is probed to see whether a slow read is still in progress.
 pub(crate) const PROBE_NS: u64 = PATIENCE_NS / 4;
 /// The size of the buffer pool for large client requests, which covers those in flight and those
 /// that a core still holds as log entries. When the pool is exhausted, a request allocates its own
@@ -82,7 +82,7 @@ pub const UPSTREAM_POOL_BYTES: usize = 256 * MESSAGE_BYTES_MAX;
 /// The maximum number of sessions that the gateway caches, to avoid checking each request with
 /// group 0.
 pub const KNOWN_MAX: usize = 4096;
-/// The time for which a cached session is trusted before group 0 is asked again.
+/// The time for which a cached session is trusted before group 0 is queried again.
 pub const KNOWN_NS: u64 = SECOND;
 /// The time that a sub-request waits for an answer before it is sent to another node.
 pub const PATIENCE_NS: u64 = 2 * SECOND;
@@ -101,7 +101,7 @@ pub const LOOK_NS: u64 = 50 * MILLISECOND;
 /// A follower's gateway serves a request if it arrives again at least this long after its first
 /// copy.
 pub const SECOND_TIME_NS: u64 = 50 * MILLISECOND;
-/// How often the cores are asked for the cluster's nodes, while requests flow.
+/// How often the cores are queried for the cluster's nodes, while requests flow.
 pub(crate) const NODES_NS: u64 = SECOND;
 /// The maximum number of nodes that a coordinator remembers, including removed ones.
 pub(crate) const NODES_KNOWN_MAX: usize = 1024;

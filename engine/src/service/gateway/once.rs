@@ -15,8 +15,8 @@ pub const CREATE_TRANSFERS_ONCE: u8 = once(CREATE_TRANSFERS).expect("it has a ro
 /// `set_credit_limits`, once per request number.
 pub const SET_CREDIT_LIMITS_ONCE: u8 = once(SET_CREDIT_LIMITS).expect("it has a row").operation;
 
-/// Like `CREATE_ACCOUNTS_ONCE`, with the session's origin appended to the body. Groups other than
-/// group 0 learn the origin this way.
+/// Like `CREATE_ACCOUNTS_ONCE`, with the session's client identity appended to the body. Groups
+/// other than group 0 learn the client identity this way.
 pub const CREATE_ACCOUNTS_TOLD: u8 = once(CREATE_ACCOUNTS).expect("it has a row").told;
 /// The counterpart of [`CREATE_ACCOUNTS_TOLD`] for transfers.
 pub const CREATE_TRANSFERS_TOLD: u8 = once(CREATE_TRANSFERS).expect("it has a row").told;

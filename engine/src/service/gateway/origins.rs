@@ -1,10 +1,11 @@
-//! The origins of clients, and the rate limit on session registrations per origin.
+//! Client identities, which the code calls `Origin`, and the rate limit on session registrations per client
+//! identity.
 //!
-//! - An origin is the holder of a certificate, or a local user that the gateway has identified.
-//!   Otherwise it is an IPv4 address or the /64 network of an IPv6 address, since a host can choose
-//!   the lower 64 bits freely.
-//! - The limit is a token bucket per origin. The number of buckets is bounded, and a bucket may be
-//!   forgotten once it is full again.
+//! - A client identity is the holder of a certificate, or a local user that the gateway has
+//!   identified. Otherwise it is an IPv4 address or the /64 network of an IPv6 address, since a
+//!   host can choose the lower 64 bits freely.
+//! - The limit is a token bucket per client identity. The number of buckets is bounded, and a
+//!   bucket may be forgotten once it is full again.
 
 use std::fmt::Display;
 use std::net::IpAddr;
@@ -21,21 +22,21 @@ use crate::service::gateway::limits::{
 /// A client's name or source address, reduced to 32 bits ([`origins`]).
 pub type Origin = u32;
 
-/// Returns the origin of a client with this address. The result is never 0.
+/// Returns the identity of a client with this address. The result is never 0.
 #[must_use]
 pub fn origin_of(address: IpAddr) -> Origin {
     let folded = match address.to_canonical() {
         IpAddr::V4(address) => address.to_bits(),
         IpAddr::V6(address) => {
             let network = (address.to_bits() >> 64) as u64;
-            // The top bit stays clear, because the origins of names have it.
+            // The top bit stays clear, because the client identities of names have it.
             (network.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 33) as u32
         }
     };
     folded.max(1)
 }
 
-/// Returns the origin of a client that is known by its certificate or as a local user.
+/// Returns the identity of a client that is known by its certificate or as a local user.
 pub(super) fn origin_of_name(name: &impl Display) -> Origin {
     origins::of_gateway_client(origins::hash(name))
 }
@@ -47,7 +48,7 @@ pub struct Allowances {
 }
 
 impl Allowances {
-    /// Returns whether the origin may register one more session, and counts the registration if so.
+    /// Returns whether the client identity may register one more session, and counts the registration if so.
     pub fn take(&mut self, origin: Origin, now: Time) -> bool {
         if self.buckets.len() >= ORIGINS_MAX {
             self.buckets.retain(|_, bucket| !bucket.is_full(now.0));

@@ -31,7 +31,7 @@ impl Registrations {
         }
     }
 
-    /// Returns whether the origin may register one more session, and charges it if so.
+    /// Returns whether the client identity may register one more session, and charges it if so.
     pub(super) fn allow(&self, origin: Origin, now: Time) -> bool {
         let mut allowances = self
             .allowances

@@ -171,7 +171,7 @@ pub fn unknown_ledgers(batches: &Batches<'_>) -> Vec<u128> {
 }
 
 /// Returns the events, each with its index, whose ledger no region of the map keeps, in chains that
-/// also have an event of the own region and could be a payment to another one.
+/// also have an event of the local region and could be a payment to another one.
 pub(crate) fn unmapped_events(
     batches: &Batches<'_>,
     ledgers: Ledgers<'_>,
@@ -212,7 +212,7 @@ pub(crate) fn may_cross(body: &[u8], ledgers: Ledgers<'_>) -> bool {
                 || has_groups && (this == 0 || next == 0)
                 || has_regions && this != next)
     };
-    // Accounts have their ledger and the flag `linked` in the same places.
+    // Accounts have their ledger and the flag `linked` in the same offsets.
     Batches::parse(body, size_of::<Transfer>())
         .is_ok_and(|batches| batches.iter().any(|one| view(one).windows(2).any(spans)))
 }
@@ -275,7 +275,7 @@ pub fn transfers(
 }
 
 /// Splits transfers over groups and regions. `placed` has the indexes and groups of the events
-/// whose ledgers do not tell their groups.
+/// whose ledgers do not determine their groups.
 pub(crate) fn transfers_among(
     body: &Bytes,
     batches: &Batches<'_>,

@@ -46,7 +46,7 @@ pub(super) struct Ask {
     /// The events that have no result yet, or the body of a read.
     pub(super) elements: Vec<u8>,
     pub(super) slot: Arc<Slot>,
-    /// It is `None` while the call is in a session's request.
+    /// The call's bytes in the queue, or `None` while the call is in a session's request.
     pub(super) charge: Option<Charge>,
     /// The most calls that a request with this call may have.
     pub(super) calls_max: usize,

@@ -28,7 +28,7 @@ const fn weight(ask: &Ask) -> usize {
 #[derive(Debug, Default)]
 pub(super) struct Sessionless {
     unsent: VecDeque<Ask>,
-    /// The calls in flight by client id, which rises, each with the time at which it was sent.
+    /// The calls in flight by their ascending client ids, each with the time at which it was sent.
     sent: BTreeMap<u128, (Time, Ask)>,
     bytes: usize,
     /// The weights of the requests in the window, by the time at which they leave it and their client id.

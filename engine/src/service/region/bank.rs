@@ -21,7 +21,7 @@ pub enum Health {
     Unavailable,
     /// None of its peering ports answers.
     Silent,
-    /// It has not been asked for long enough, is starting, or does not report its state.
+    /// It has been probed too briefly to know, is starting, or does not report its state.
     #[default]
     #[serde(other)]
     Unknown,
@@ -93,7 +93,7 @@ pub struct Link {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(crate) struct RegionReport {
-    /// The answering node, followed by the other nodes that it has heard.
+    /// The answering node, followed by the other nodes that have reported to it.
     pub(crate) nodes: Vec<NodeReport>,
     /// The links by the other region's name, with the payments that all nodes have received.
     pub(crate) links: BTreeMap<String, Link>,
@@ -125,7 +125,7 @@ pub struct RegionView {
     pub nodes: Vec<NodeReport>,
     /// Its links, by the other region's name.
     pub links: BTreeMap<String, Link>,
-    /// The decision cluster that it asks first.
+    /// The decision cluster that it prefers.
     pub decider: Option<String>,
 }
 
@@ -156,7 +156,7 @@ pub struct Bank {
     pub routes: BTreeMap<String, RouteView>,
 }
 
-/// The way in which a node has its payments to one region decided.
+/// The route by which a node's payments to one region are decided.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 #[non_exhaustive]

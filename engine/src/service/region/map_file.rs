@@ -1,8 +1,8 @@
 //! Follows the file with the map of regions, and puts a changed map into force unless it would do harm.
 //!
-//! - A file counts only when two looks in a row find the same bytes, because the first half of a
+//! - A file counts only when two consecutive reads find the same bytes, because the first half of a
 //!   map is often a valid map.
-//! - A refused map is checked again at every look, because the payments that it would strand may end.
+//! - A refused map is checked again at every read, because the payments that it would strand may end.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::telemetry::trouble::Trouble;
 /// The reason why a file is not taken, and the remedy.
 type Refusal = (String, String);
 
-/// The follower of the map's file. Each node of a region has one.
+/// The watcher of the map's file. Each node of a region has one.
 pub(crate) struct MapFile {
     region: Region,
     cluster: u64,

@@ -7,7 +7,7 @@
 //! - One thread handles all connections. Waiting requests for one group are sent together.
 //! - [`transaction::border`] decides which requests are allowed; nothing else of the node can be
 //!   reached here.
-//! - A `resolve` without transactions asks for the region's [report](super::bank).
+//! - A `resolve` without transactions requests the region's [report](super::bank).
 //! - On the shortcut, a region's port also sends [votes](transaction::votes), and a decision cluster's
 //!   port holds requests until those have come.
 //! - Waiting requests, their rate and open reservations are limited for each region: one that has
@@ -173,7 +173,7 @@ impl Port {
             let look = SystemClock.now().plus(LOOK_NS);
             let due = self.service.next_due().map_or(look, |due| due.min(look));
             let due = due.min(Time(self.transport.rest().unwrap_or(0)));
-            // The poll reports only changes, unless it is told again to watch the transport.
+            // The poll reports only changes, unless the transport is registered again.
             (self.links.registry()).reregister(
                 &mut SourceFd(&file),
                 OTHER_SOURCE,

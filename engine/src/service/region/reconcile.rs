@@ -23,7 +23,7 @@ use crate::config::clock::SystemClock;
 use crate::network::tls::Tls;
 use ledger::instruction::operation;
 
-/// The pause before a node that has just started is asked for its map again.
+/// The pause before a node that has just started is queried for its map again.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The clusters of a map, each with the clusters that it succeeds.
@@ -35,7 +35,7 @@ pub(crate) fn lineage(map: &Regions) -> Lineage {
         .collect()
 }
 
-/// The way to one running cluster of the map.
+/// The access to one running cluster of the map.
 #[derive(Clone, Debug)]
 pub struct Cluster {
     /// The cluster as a client, which moves money, and as an operator, who reads the nodes' status

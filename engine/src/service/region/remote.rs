@@ -178,8 +178,8 @@ impl Abroad {
         self.region.as_ref().map(Region::reception)
     }
 
-    /// Returns `Some(true)` if the own region keeps this ledger, and `None` if no region of the map
-    /// does.
+    /// Returns `Some(true)` if the local region keeps this ledger, and `None` if no region of the
+    /// map does.
     pub(crate) fn keeps(&self, ledger: u32) -> Option<bool> {
         Some(self.map.keeper_of(ledger)? == self.own)
     }
@@ -276,8 +276,8 @@ impl Abroad {
         name_of(&self.map, cluster)
     }
 
-    /// Returns the node index of the peering port of the group's region that has failed least recently.
-    /// A site that is dark thus costs only the first requests their time.
+    /// Returns the node index of the peering port of the group's region that has failed least
+    /// recently. An unreachable site thus delays only the first requests.
     pub(crate) fn place_of(&self, group: u64, tries: u32) -> Option<usize> {
         let ports = self.ports.get(&address::cluster(group))?;
         let port = match is_planted(Mutant::FirstPortPreferred) {

@@ -3,7 +3,7 @@
 //! - It reports the regions and decision clusters that are down, and maps that differ.
 //! - It orders the decision clusters for the gateway: the nearest first, unless the map gives an order,
 //!   and those that are down last. It also finds the fastest route to each region.
-//! - A node asks one port of each other region, and every port of its own. A region's report can
+//! - A node queries one port of each other region, and every port of its own. A region's report can
 //!   therefore describe all its nodes.
 
 mod probe;
@@ -288,8 +288,8 @@ fn view(map: &Regions, region: &regions::Region, heard: Heard) -> RegionView {
     }
 }
 
-/// Moves each item before the first earlier one that is clearly farther away. An item without a round
-/// trip keeps its place.
+/// Moves each item before the first earlier one that is clearly farther away. An item without a
+/// round trip keeps its position.
 fn move_nearer_ones_up<T>(items: &mut [T], round_trip: impl Fn(&T) -> Option<u64>) {
     for next in 1..items.len() {
         let Some(own) = round_trip(&items[next]) else {

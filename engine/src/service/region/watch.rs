@@ -1,6 +1,6 @@
 //! Watches a region's payments with other regions. It is a procedure beside the resolver.
 //!
-//! - It asks the partners of each group whether they still have what was posted here
+//! - It checks that the partners of each group still have what was posted here
 //!   ([`transaction::history_check`]), and reports `region_went_back` if one does not.
 //! - It reports `transaction_stuck` if a reservation is open long after resolvers should have ended
 //!   it.
@@ -25,7 +25,7 @@ use crate::telemetry::trouble::Trouble;
 /// The pause between two rounds.
 const EVERY_NS: u64 = 1_000_000_000;
 
-/// A reservation is stuck when its age exceeds this multiple of the map's `patience` timeout.
+/// A reservation is stuck when its age exceeds this multiple of the map's timeout, `patience`.
 const STUCK_AFTER_PATIENCES: u64 = 3;
 
 /// The most open payments that are listed for one group.

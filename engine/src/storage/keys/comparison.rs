@@ -15,7 +15,7 @@ use shard::peers::encryption::{Encryption, Samples};
 use crate::config::error::EngineError;
 use crate::storage::keys::FolderKeys;
 
-/// The number of rounds, of a second each, after which a key service is asked again about something
+/// The number of rounds, of a second each, after which a key service is called again for a sample
 /// that has failed.
 const RETRY_ROUNDS: u64 = 60;
 
@@ -81,7 +81,7 @@ impl NodeEncryption {
 struct Comparer {
     keeper: Box<dyn KeyKeeper>,
     /// True if the keys are in a file. A file is used in every round, so that its changes show. A
-    /// key service is asked only once for each sample, because its calls are slow and cost money.
+    /// key service is called only once for each sample, because its calls are slow and cost money.
     is_file: bool,
     round: u64,
     own: Vec<u8>,
@@ -150,7 +150,7 @@ mod tests {
 
     use super::*;
 
-    /// A key service that counts its calls. It is away for the sample `away`, and refuses `other`.
+    /// A key service that counts its calls. It is unavailable for the sample `away`, and refuses `other`.
     struct Service(Arc<AtomicU32>);
 
     impl KeyKeeper for Service {

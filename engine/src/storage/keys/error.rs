@@ -58,8 +58,8 @@ pub enum KeysError {
 }
 
 impl KeysError {
-    /// Returns whether the error is transient, because the key provider is only unavailable for the
-    /// moment.
+    /// Returns whether the error is transient, because the key provider is only temporarily
+    /// unavailable.
     #[must_use]
     pub const fn is_passing(&self) -> bool {
         matches!(self, Self::Command(_, error) if error.is_passing())

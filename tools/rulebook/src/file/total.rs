@@ -143,7 +143,7 @@ fn regular_zone(name: &str, data: &[u8]) -> Option<Zone> {
     Zone::new(name, rule).filter(|_| is_regular)
 }
 
-/// Completes the start of a period to a moment of the year 1970. The day of a week becomes that of the month.
+/// Completes the start of a period to an instant of the year 1970. The day of a week becomes that of the month.
 fn in_1970(every: Every, begins: &str) -> Option<String> {
     Some(match every {
         Every::Day => format!("1970-01-01T{begins}"),
@@ -165,7 +165,7 @@ fn in_1970(every: Every, begins: &str) -> Option<String> {
     })
 }
 
-/// Returns the calendar of which one period begins at this moment of the year 1970.
+/// Returns the calendar of which one period begins at this instant of the year 1970.
 fn calendar(every: Every, moment: &str, zone: Option<Zone>) -> Option<Calendar> {
     let pieces = Pieces::parse(moment)
         .ok()

@@ -1,4 +1,4 @@
-//! Reads single values of a file of rules as people type them, and words the errors about them.
+//! Reads single values of a file of rules as people type them, and formulates the errors about them.
 
 use std::borrow::Cow;
 use std::ops::RangeInclusive;

@@ -145,7 +145,7 @@ fn a_position_after_a_lost_account_or_a_lost_transfer_is_refused() {
         let (mut lost, mut restored) = (backup(), backup());
         lost.add(1, is_account);
         let ahead = lost.read_all(&kept).expect("it can be read");
-        // The second attempt finds another event at the same place.
+        // The second attempt finds another event at the same position.
         for _ in 0..2 {
             let refused = restored.read_all(&ahead);
             assert!(matches!(

@@ -20,8 +20,8 @@ impl Coordinator {
         self
     }
 
-    /// Begins a call, and returns its id. It is repeated until it has an outcome or is ended. A local
-    /// read goes to the own node.
+    /// Begins a call, and returns its id. It is repeated until it has an outcome or is ended. A
+    /// local read goes to the local node.
     pub(crate) fn call(
         &mut self,
         ask: Ask,
@@ -53,7 +53,7 @@ impl Coordinator {
         std::mem::take(&mut self.outcomes)
     }
 
-    /// Lets the next calls ask the own node who leads.
+    /// Forgets the known leaders, so that the next calls learn them from the local node.
     pub(crate) fn forget_leaders(&mut self) {
         self.sub_requests.routing.leaders.clear();
     }

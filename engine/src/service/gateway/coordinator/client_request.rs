@@ -20,9 +20,9 @@ use raft::levels::Features;
 use shard::sessions::{self, Outcome};
 
 use crate::service::gateway::coordinator::ClientConnectionId;
+use crate::service::gateway::coordinator::affinity::Ways;
 use crate::service::gateway::coordinator::plan::{self, Ask, Phase};
 use crate::service::gateway::coordinator::routing::Routing;
-use crate::service::gateway::coordinator::ways::Ways;
 use crate::service::gateway::origins::{Origin, origin_of};
 use crate::service::gateway::route::{self, Ledgers};
 use crate::service::gateway::shapes::shape_of;
@@ -54,7 +54,7 @@ pub(super) struct ClientRequest {
     /// The connection against whose limits the request counts.
     pub(super) opened_by: ClientConnectionId,
     pub(super) caller: Option<Caller>,
-    /// True while the request is a read that the own node may answer with bounded staleness.
+    /// True while the request is a read that the local node may answer with bounded staleness.
     pub(super) may_be_stale: bool,
     pub(super) request: Request,
     pub(super) body: Bytes,
@@ -65,7 +65,7 @@ pub(super) struct ClientRequest {
     /// translated.
     pub(super) older: Option<Older>,
     shape: Option<Shape>,
-    /// The origin from which the client's session was registered.
+    /// The client identity under which the client's session was registered.
     pub(super) origin: Origin,
     /// The format level of group 0, copied from the cached session.
     pub(super) level: Option<u32>,
@@ -125,8 +125,8 @@ impl ClientRequest {
         }
     }
 
-    /// Returns the origin of the session that this request registers. A session that serves many callers
-    /// is registered for [`Caller::LOCAL`], and must not count as that of a local user.
+    /// Returns the client identity of the session that this request registers. A session that serves many
+    /// callers is registered for [`Caller::LOCAL`], and must not count as that of a local user.
     pub(super) fn new_origin(&self) -> Origin {
         match self.caller {
             Some(Caller::LOCAL) => origin_of(Ipv4Addr::LOCALHOST.into()),

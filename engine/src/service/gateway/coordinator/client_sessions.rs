@@ -11,12 +11,12 @@ use rustc_hash::FxHashMap;
 use shard::sessions;
 
 use crate::service::gateway::coordinator::Effect;
+use crate::service::gateway::coordinator::affinity::Ways;
 use crate::service::gateway::coordinator::client_request::ClientRequest;
 use crate::service::gateway::coordinator::plan::{self, Ask};
 use crate::service::gateway::coordinator::presence::Presence;
 use crate::service::gateway::coordinator::routing::Routing;
 use crate::service::gateway::coordinator::sub_requests::SubRequests;
-use crate::service::gateway::coordinator::ways::Ways;
 use crate::service::gateway::limits;
 use crate::service::gateway::origins::Origin;
 use crate::service::gateway::registrations::Registrations;
@@ -25,7 +25,7 @@ use crate::service::gateway::registrations::Registrations;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Known {
     session: u32,
-    /// The origin from which the session was registered, according to group 0.
+    /// The client identity under which the session was registered, according to group 0.
     pub(super) origin: Origin,
     pub(super) release: Release,
     checked_at: Time,
@@ -48,7 +48,7 @@ pub(super) struct ClientSessions {
 
 impl ClientSessions {
     /// Returns true if this gateway should ignore the request, because the client has also sent it
-    /// to the leader's gateway. See [`super::ways`].
+    /// to the leader's gateway. See [`super::affinity`].
     pub(super) fn is_the_leaders(
         &mut self,
         envelope: &Envelope,
@@ -71,7 +71,7 @@ impl ClientSessions {
 
     /// Returns the session of a request, unless group 0 has to confirm it first.
     pub(super) fn cached(&mut self, request: &Request, groups: u64, now: Time) -> Option<Known> {
-        // Account ids must be unique from the moment at which the cluster has reached that level.
+        // Account ids must be unique as soon as the cluster has reached that level.
         let needs_level = request.operation == CREATE_ACCOUNTS && groups > 1;
         let known = self.known.get_mut(&request.client).filter(|known| {
             u64::from(known.session) == request.session
@@ -93,8 +93,8 @@ impl ClientSessions {
             let bytes = answer.get(at..at + 4)?.first_chunk::<4>()?;
             Some(u32::from_le_bytes(*bytes))
         };
-        // The answer has four 32-bit fields: session, last request, origin and level. Older
-        // versions omit the last fields.
+        // The answer has four 32-bit fields: session, last request, client identity and level.
+        // Older versions omit the last fields.
         let session = match number_at(0) {
             Some(session) if u64::from(session) == checked.request.session => session,
             Some(session) if u64::from(session) > checked.request.session => {
@@ -124,8 +124,8 @@ impl ClientSessions {
         let session = u32::try_from(request.index).unwrap_or(u32::MAX);
         self.presence.given(session);
         self.presence.seen(connection, client, session.into());
-        // Requests that reach several groups need the level, and the origin: another
-        // gateway may have registered the session first. Group 0 is asked for both.
+        // Requests that reach several groups need the level, and the client identity: another
+        // gateway may have registered the session first. Group 0 is queried for both.
         if routing.layout.groups == 1 && routing.remote.is_none() {
             self.remember(
                 client,

@@ -2,14 +2,14 @@
 //! row to a page.
 //!
 //! Each group has its own clock, so a slow group could later create a row that sorts before the end
-//! of a page. To prevent this, the coordinator first asks every group to *close its time*: the
+//! of a page. To prevent this, the coordinator first requests every group to *close its time*: the
 //! group promises that future timestamps are later than the one it answers. Groups that are behind
-//! are then asked to advance to the latest answer. Finally, the query is limited to the earliest
-//! closed time.
+//! are then requested to advance to the latest answer. Finally, the query is limited to the
+//! earliest closed time.
 //!
-//! A group does not advance its time for an auditor, and only as far as some clock shows for a
-//! client. If a group is still a little behind, the coordinator waits until its time has passed the
-//! latest answer (commit wait), so that the query sees every write that was acknowledged before it.
+//! A group does not advance its time for an auditor, and for a client only as far as the time on some node's
+//! clock. If a group is still a little behind, the coordinator waits until its time has passed the latest
+//! answer (commit wait), so that the query sees every write that was acknowledged before it.
 
 use bytes::Bytes;
 use ledger::change::ChangeEventsFilter;
@@ -23,7 +23,7 @@ use zerocopy::little_endian::U64;
 use crate::service::gateway::coordinator::client_request::{ClientRequest, Step};
 use crate::service::gateway::coordinator::plan::{self, Ask, Phase};
 
-/// The maximum number of rounds in which the groups are asked to close their time.
+/// The maximum number of rounds in which the groups are requested to close their time.
 const ROUNDS_MAX: u32 = 5;
 /// The most nanoseconds by which a group may be behind for a query to wait for it. Beyond that, the
 /// query ends at that group's time.
@@ -34,7 +34,7 @@ const BEHIND_NS_MAX: u64 = 2_000_000_000;
 pub(super) struct Closing {
     /// The timestamp up to which each group has closed its time, indexed by group.
     closed: Vec<u64>,
-    /// The groups that were asked in the current round.
+    /// The groups that were queried in the current round.
     asked: Vec<u64>,
     /// The number of rounds that have ended.
     rounds: u32,

@@ -4,7 +4,8 @@
 //! - A chain over several groups waits.
 //! - Accounts wait only if another group has one of their ids. Two clients that race for an id can
 //!   still both create it, which only a transaction could prevent.
-//! - A cluster that stays at level 0 refuses the question for its level, and the write then goes ahead.
+//! - A cluster that stays at level 0 refuses the query that waits for a higher level, and the write then goes
+//!   ahead.
 
 use std::collections::BTreeMap;
 

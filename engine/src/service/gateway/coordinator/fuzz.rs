@@ -15,7 +15,7 @@ use crate::service::gateway::shapes::shape_of;
 /// Returns whether it is accepted.
 ///
 /// # Panics
-/// If an event is lost or doubled, or a group is asked that does not exist.
+/// If an event is lost or doubled, or a sub-request goes to a group that does not exist.
 #[must_use]
 pub fn check(bytes: &[u8]) -> bool {
     let [number, choice, body @ ..] = bytes else {

@@ -27,7 +27,7 @@ struct Joined {
     /// The id of each sub-request, and the size of its answer.
     members: Vec<(u64, usize)>,
     caller: Option<Caller>,
-    /// The remote cluster that is asked, or 0.
+    /// The remote cluster to which it is sent, or 0.
     cluster: u32,
     sent_at: Time,
 }

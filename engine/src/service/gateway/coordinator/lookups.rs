@@ -143,7 +143,7 @@ fn place(
     for (id, group) in used {
         groups.entry(*id).or_insert(*group);
     }
-    // The second pass places the events whose `pending_id` names a later event.
+    // The second pass assigns groups to the events whose `pending_id` names a later event.
     for (_, event) in without_ledger(batches).chain(without_ledger(batches)) {
         let pending = event.pending_id.get();
         if let Some(group) = stored(pending).or(groups.get(&pending).copied()) {

@@ -178,7 +178,7 @@ impl Coordinator {
         let step = match &request.phase {
             Phase::Session => match self.sessions.confirm(request, &answers[0], now) {
                 Ok(known) => self.step_in_session(id, known, now),
-                // The session may be too new for the own node, so only the leader can deny it.
+                // The session may be too new for the local node, so only the leader can deny it.
                 Err(_) if std::mem::take(&mut request.may_be_stale) => self.first_step(id, now),
                 Err(reason) => Step::Evict(reason),
             },

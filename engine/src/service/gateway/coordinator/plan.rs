@@ -1,6 +1,6 @@
 //! Plans a request: checks its body, and decides which groups get which part.
 //!
-//! - An invalid body is refused without asking any group.
+//! - An invalid body is refused without contacting any group.
 //! - The plan of a write is a function of its bytes, the map, and what was looked up for it.
 
 use bytes::Bytes;
@@ -24,13 +24,13 @@ use crate::service::gateway::route::{self, Chains, Filter, Ledgers, Spread};
 /// The phase of a client request, which says what answers it is waiting for.
 #[derive(Debug)]
 pub(super) enum Phase {
-    /// Group 0 is asked for the client's current session.
+    /// Group 0 is queried for the client's current session.
     Session,
     /// Group 0 is registering a new session.
     Register,
-    /// Group 0 was at level 0, and all groups are asked for the ids of the new accounts.
+    /// Group 0 was at level 0, and all groups are queried for the ids of the new accounts.
     AccountIds,
-    /// Group 0 was at level 0, and is asked for something that it answers once it has risen.
+    /// Group 0 was at level 0, and has been sent a query that it answers only at a higher level.
     Founding,
     /// Reads that show in which groups the request's transfers belong.
     Lookups(Lookups),
@@ -40,7 +40,7 @@ pub(super) enum Phase {
     Spread(Spread),
     /// The cross-group chains are being executed, after the rest of the write.
     Cross(Box<Crossings>),
-    /// The leader of group 0 is asked whether this gateway may execute the read.
+    /// The gateway has requested the read lease from the leader of group 0.
     Claim,
     /// Groups advance their time before they are read.
     Close(Closing),
@@ -180,7 +180,7 @@ fn filter(operation: u8, body: &[u8]) -> Filter {
     }
 }
 
-/// Plans the first phase of a request whose session was registered from `origin`, and returns it
+/// Plans the first phase of a request whose session was registered under `origin`, and returns it
 /// with its sub-requests.
 pub(super) fn parts(
     operation: u8,
@@ -275,7 +275,7 @@ pub(super) fn of_all(groups: u64, operation: u8, body: &Bytes) -> Vec<Ask> {
 }
 
 /// Builds the sub-requests of a write that was split over groups. Group 0 stores the session's
-/// origin, and the other groups get it appended to the body.
+/// client identity, and the other groups get it appended to the body.
 pub(super) fn spread(operation: u8, spread: Spread, origin: Origin) -> (Phase, Vec<Ask>) {
     let ask = |part: &route::Part| match part.group {
         0 => Ask {

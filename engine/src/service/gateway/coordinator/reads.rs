@@ -1,8 +1,8 @@
 //! Limits the reads in flight, and follows each until it is answered or no longer wanted.
 //!
-//! - A request reserves memory for its answers before any group is asked, and has only a *window*
-//!   of its sub-requests in flight. Reads therefore never fill the way to a core, which they share
-//!   with writes.
+//! - A request reserves memory for its answers before any group is queried, and has only a *window*
+//!   of its sub-requests in flight. Reads therefore never fill the connection to a core, which they
+//!   share with writes.
 //! - A connection's only read never waits, but may get a window of one.
 //! - A slow sub-request is probed, and is not sent again while its core says that it is in
 //!   progress, whichever node leads by then.
@@ -37,7 +37,7 @@ const KEPT_BYTES: usize = TRIM_BYTES + (1 << 20);
 #[derive(Debug)]
 struct Read {
     connection: ClientConnectionId,
-    /// The sub-requests that wait for a place in the window, each with its id.
+    /// The sub-requests that wait for a slot in the window, each with its id.
     unsent: VecDeque<(u64, SubRequest)>,
     /// The bytes of the request's body and of its sub-requests.
     request_bytes: usize,
@@ -76,7 +76,7 @@ pub(super) struct Reads {
     /// The sums of the windows and of the reserved bytes.
     windows: usize,
     bytes: usize,
-    /// The sum of the `request_bytes` of all reads, and of each origin's.
+    /// The sum of the `request_bytes` of all reads, and of each client identity's.
     request_bytes: usize,
     request_bytes_of: FxHashMap<Origin, usize>,
     /// True if a read has ended since the waiting ones were last looked at.

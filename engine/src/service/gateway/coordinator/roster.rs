@@ -1,8 +1,7 @@
 //! The coordinator's list of nodes, which starts from the layout and follows membership changes.
 //!
-//! - A node's *place* is a permanent index that identifies its connections. Its *rank* is its
-//!   position in the current list of members, which is how TigerBeetle clients number their
-//!   addresses.
+//! - A node's *index* is permanent, and identifies its connections. Its *rank* is its position in
+//!   the current list of members, which is how TigerBeetle clients number their addresses.
 //! - The coordinator fetches the list periodically while requests are in flight, and sooner when an
 //!   unknown node is named as leader.
 //! - A client may be in a different network than the nodes, so it changes a node's address only when

@@ -1,7 +1,7 @@
 //! Tracks the groups' leaders, and chooses the node and the core for each try of a sub-request.
 //!
 //! - A sub-request goes to the last known leader of its group, and every answer names that leader.
-//! - The first try of a read may go to the own node instead; see [`super::stale_reads`].
+//! - The first try of a read may go to the local node instead; see [`super::stale_reads`].
 //! - A sub-request to another region goes to the peering port that has failed least recently.
 
 use net::demand::{Demand, Freshness};
@@ -21,7 +21,7 @@ use crate::service::region::remote::Abroad;
 /// The node index of a sub-request for a region that the map lacks.
 pub(super) const NO_ROUTE: usize = usize::MAX;
 
-/// The number of tries after which a call no longer relies on the own node to name the leader.
+/// The number of tries after which a call no longer relies on the local node to name the leader.
 const TRIES_AT_OWN_NODE: u32 = 8;
 
 /// One coordinator's picture of the cluster and of other regions.
@@ -53,7 +53,8 @@ impl Routing {
         }
     }
 
-    /// Returns true if another node leads group 0, and TigerBeetle clients can address both that and the own.
+    /// Returns true if another node leads group 0, and TigerBeetle clients can address both that and the local
+    /// one.
     pub(super) fn is_at_follower(&self) -> bool {
         let is_listed = |node| self.roster.rank_of(node).is_some();
         self.own.is_some_and(|own| {
@@ -91,8 +92,8 @@ impl Routing {
         }
     }
 
-    /// Returns the node for a call within the cluster. Unless the leader is known, that is the own node,
-    /// because any other may be at a site that is dark.
+    /// Returns the node for a call within the cluster. Unless the leader is known, that is the
+    /// local node, because any other may be at an unreachable site.
     fn node_for_call(&self, call: &SubRequest) -> Option<usize> {
         let is_local_call = call.in_flight == CALL && address::cluster(call.group) == 0;
         let own = self.own.filter(|_| is_local_call)?;

@@ -1,11 +1,11 @@
 //! Lets a gateway answer reads from its own node's replicas, with bounded staleness.
 //!
-//! - Only the first try of a sub-request goes to the own node. Any further one goes to the leader, whose
-//!   answer satisfies every bound.
+//! - Only the first try of a sub-request goes to the local node. Any further one goes to the
+//!   leader, whose answer satisfies every bound.
 //! - A client sees the writes that it has made through this gateway, because for the length of the bound
 //!   after each, its reads are not stale.
-//! - Such a read needs no claim, and its session is checked at the own node too. It thus needs no message
-//!   to another site, unless it has to close the groups' time.
+//! - Such a read needs no read lease, and its session is checked at the local node too. It thus
+//!   needs no message to another site, unless it has to close the groups' time.
 
 use raft::ids::Time;
 use rustc_hash::FxHashMap;

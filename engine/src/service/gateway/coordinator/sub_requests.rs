@@ -81,7 +81,7 @@ impl SubRequest {
         address::cluster(self.group) != 0
     }
 
-    /// Returns the bound on staleness, if the next try goes to the own node.
+    /// Returns the bound on staleness, if the next try goes to the local node.
     pub(super) const fn stale_ms(&self) -> Option<u32> {
         match self.target {
             Target::Stale(bound_ms) if self.tries == 0 => Some(bound_ms),
@@ -108,9 +108,9 @@ impl SubRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target {
     Leader,
-    /// The table of claims at the group's leader; see [`super::claims`].
+    /// The table of read leases at the group's leader; see [`super::read_leases`].
     Claims,
-    /// At the first try, the own node's replica, if it is at most this many milliseconds behind.
+    /// At the first try, the local node's replica, if it is at most this many milliseconds behind.
     Stale(u32),
 }
 
@@ -131,7 +131,7 @@ pub(super) struct SubRequests {
     /// The ids of sub-requests that wait to be sent, ordered by their due time.
     due: BTreeSet<(Time, u64)>,
     pub(super) joining: Joining,
-    /// The probes, the cancellations and the news of claims that the next tick sends.
+    /// The probes, the cancellations and the renewals and releases of read leases that the next tick sends.
     pub(super) outbox: Vec<Effect>,
     /// The newest id of a client request, a sub-request or any other message.
     pub(super) last_id: u64,
@@ -244,7 +244,7 @@ impl SubRequests {
         }
     }
 
-    /// Queries the own node for the leader of group 0, if that is due.
+    /// Queries the local node for the leader of group 0, if that is due.
     pub(super) fn poll_leader(&mut self, now: Time, out: &mut Vec<Effect>) {
         let long_ago = |at: Time| now.since(at) >= limits::LOOK_NS;
         if let Some(own) = self.routing.own

@@ -1,4 +1,4 @@
-//! Hands a ledger client back the events that would keep its session busy.
+//! Returns unexecuted to a ledger client those events that would block its session.
 //!
 //! A session has one request at a time, and a ledger client joins unrelated calls in it. So nothing in
 //! that request may wait for an open chain, for another region or for the object store.
@@ -8,8 +8,8 @@
 //!   again in a request without a session. That is safe because transactions are idempotent, and thousands of
 //!   such requests can be in flight at once.
 //!
-//! Another copy of a held part may still be on its way. The part is then first replaced by an empty one
-//! under the same number. A group executes only one of them, and its answer tells which.
+//! Another copy of a held part may still be on its way. The part is then first replaced by an empty
+//! one under the same number. A group executes only one of them, and its answer shows which.
 
 use bytes::Bytes;
 use ledger::status::CreateResult;
@@ -32,8 +32,8 @@ pub(crate) const OF_LEDGER_CLIENT: u128 = 1;
 /// The value of `parent` in a request without a session, whose chains all run as transactions.
 pub(crate) const WITHOUT_SESSION: u128 = 2;
 
-/// The value of `latency` with which a ledger client's lookup asks for the rows of all groups. Any other
-/// value but 0 is the only ledger whose group a read asks.
+/// The value of `latency` with which a ledger client's lookup requests the rows of all groups. Any
+/// other value but 0 is the only ledger whose group a read queries.
 pub(crate) const WITH_DUPLICATES: u32 = u32::MAX;
 
 /// The status of an event that was withdrawn and not executed. The ledger has no such status.

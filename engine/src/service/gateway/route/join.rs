@@ -15,7 +15,7 @@ pub fn has_id(element: &[u8], row: &[u8]) -> bool {
 }
 
 /// Returns true if a balance row answers this element of a lookup. The timestamps must match as
-/// well as the ids, because one account may be requested at several moments.
+/// well as the ids, because one account may be requested at several times.
 #[must_use]
 pub fn has_moment(element: &[u8], row: &[u8]) -> bool {
     const ASKED: usize = offset_of!(Moment, timestamp);

@@ -206,7 +206,7 @@ fn account(id: u128, mark: u64) -> Vec<u8> {
 #[test]
 fn a_balance_is_of_the_moment_that_was_asked_for() {
     let shape = shape_of(GET_BALANCES_AT).expect("an operation");
-    // Two callers ask for one account, the first one for a moment before it existed.
+    // Two callers query one account, the first one for a time before it existed.
     let moment = |timestamp: u64| Moment {
         account_id: 5.into(),
         timestamp: timestamp.into(),

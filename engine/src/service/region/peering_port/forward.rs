@@ -26,7 +26,7 @@ pub(super) struct Question<C> {
     pub(super) cluster: u64,
     pub(super) head: RequestHead,
     pub(super) verdicts: Vec<Verdict>,
-    /// The body as it has arrived, which may ask for votes.
+    /// The body as it has arrived, which may request votes.
     pub(super) body: Bytes,
     /// The part of the body that passed the peering policy and goes to the group.
     pub(super) passed: Vec<u8>,
@@ -141,7 +141,7 @@ fn has_overtaken(reply: &[u8]) -> bool {
         .any(|answer| answer.state == State::Unknown as u32)
 }
 
-/// Returns the number of reservations that these requests ask for, by cluster.
+/// Returns the number of reservations in these requests, by cluster.
 fn reservations<C>(questions: &[Question<C>]) -> BTreeMap<u64, u64> {
     let mut counts = BTreeMap::new();
     for question in questions {

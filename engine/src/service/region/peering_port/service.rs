@@ -30,7 +30,7 @@ const WAITING_PER_REGION: usize = 256;
 /// one with a single group. The latter is usually a decision cluster, whose commits are slow.
 const BATCHES_PER_KIND: usize = 3;
 const BATCHES_PER_KIND_ONE_GROUP: usize = 7;
-/// The time by which a decision on the shortcut follows its reservation at least. They are in different
+/// The minimum delay between a reservation and its decision on the shortcut. They are in different
 /// batches, and a decision that comes first costs another commit.
 const HEAD_START_NS: u64 = 3_000_000;
 
@@ -48,7 +48,7 @@ pub enum Output<C> {
     Warning(String),
 }
 
-/// The origin of a request, and its head.
+/// The sender of a request, and its head.
 #[derive(Clone, Copy)]
 struct Arrival<C> {
     connection: C,

@@ -1,6 +1,6 @@
 //! Sends a region's [votes](transaction::votes) to the decision clusters.
 //!
-//! - A vote goes to every port of its decision cluster, because the payer may have asked any of them.
+//! - A vote goes to every port of its decision cluster, because the payer may have contacted any of them.
 //! - Each port has a thread and a connection that is kept open, so that a dead port delays no other.
 //! - A vote that cannot be sent at once is dropped. Its payment then takes the long path.
 

@@ -1,5 +1,5 @@
-//! Asks one region for its report again and again, on a thread of its own, so that a silent region
-//! delays no other.
+//! Polls one region for its report, on a thread of its own, so that a silent region delays no
+//! other.
 //!
 //! The request is a `resolve` without transactions. The port of an older version refuses it as
 //! malformed without closing the connection, which still shows that the region is there.
@@ -36,7 +36,7 @@ const TRIPS_MIN: usize = 3;
 /// The size above which a report is ignored.
 const REPORT_BYTES_MAX: usize = 128 << 10;
 
-/// A snapshot of what a probe has heard.
+/// A snapshot of what a probe has received.
 #[derive(Clone, Default)]
 pub(super) struct Heard {
     /// The last report, however old it is.
@@ -145,7 +145,7 @@ impl Probe {
         self.target.region.cluster
     }
 
-    /// Returns whether the probe asks these ports of this region.
+    /// Returns whether the probe queries these ports of this region.
     pub(super) fn asks(&self, region: &regions::Region, ports: &[Peering]) -> bool {
         (self.cluster(), &self.target.region.name) == (region.cluster, &region.name)
             && self.target.ports == ports
@@ -184,7 +184,7 @@ impl Target {
             };
             let again = (open.take().filter(is_kept))
                 .and_then(|(place, connection)| Some((place, ask(connection).ok()?)));
-            // A node that is cut off from its cluster calls it unavailable, so the others are asked too.
+            // A node that is cut off from its cluster calls it unavailable, so the others are queried too.
             let again =
                 again.filter(|(_, answer)| !answer.is_unavailable() || self.ports.len() == 1);
             let answers = || change(&mut |record| record.at = SystemClock.now());
@@ -207,8 +207,8 @@ impl Target {
         }
     }
 
-    /// Asks all ports at once, and returns the best answer with the position of its port. It calls
-    /// `answers` as soon as any port has answered.
+    /// Queries all ports at once, and returns the best answer with the position of its port. It
+    /// calls `answers` as soon as any port has answered.
     fn ask_all(&self, answers: &(impl Fn() + Sync)) -> Result<(usize, Answer), String> {
         let ask_at = |port: &Peering| {
             let answer = connect(&self.own, &self.region, port).and_then(ask);

@@ -1,4 +1,4 @@
-//! Tests how a coordinator sends, follows and ends reads, with the tests in the place of the cores.
+//! Tests how a coordinator sends, follows and ends reads, where the tests play the cores.
 
 use std::sync::Arc;
 
@@ -100,7 +100,7 @@ impl Rig {
         asks.filter_map(ask).collect()
     }
 
-    /// Asks with a ping whether the read of a client is in progress.
+    /// Queries with a ping whether the read of a client is in progress.
     fn is_reading(&mut self, client: u128) -> bool {
         let ping = Message::Ping(Ping {
             client,
@@ -216,11 +216,11 @@ impl Reads {
 #[test]
 fn large_requests_to_read_never_stop_a_gateway_from_taking_others() {
     let mut rig = Rig::new(1);
-    // The gateway of a single node needs no claims.
+    // The gateway of a single node needs no read leases.
     let mut layout = rig.coordinator.sub_requests.routing.layout.clone();
     layout.nodes.truncate(1);
     rig.coordinator = Coordinator::new(layout, 0, Arc::default());
-    // A filter with the limit 0 takes room, but no group is asked for it.
+    // A filter with the limit 0 takes room, but no group is queried for it.
     let mut filters = vec![AccountFilter::new_zeroed(); 8_000];
     filters[0].limit = 1.into();
     for client in 1..300 {

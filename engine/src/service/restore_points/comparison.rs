@@ -1,6 +1,6 @@
 //! A follower's check that its store is the one into which the leader writes.
 //!
-//! A copy of a store has the same identity, but does not get the new moments.
+//! A copy of a store has the same identity, but does not get the new restore points.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -13,20 +13,20 @@ use super::{Moments, block_on};
 use crate::client::Client;
 use crate::config::clock::SystemClock;
 
-/// The nanoseconds between two checks, and between those after a moment was missed.
+/// The nanoseconds between two checks, and between those after a restore point was missed.
 const USUAL_NS: u64 = 60_000_000_000;
 const SOON_NS: u64 = 3_000_000_000;
 
 /// The nanoseconds after which a check is given up, so that this node can become the maker.
 const PATIENCE_NS: u64 = 1_000_000_000;
 
-/// The number of misses in a row that count. A share may show a new file only after some seconds.
+/// The number of misses in a row that count. A network file system may show a new file only after some seconds.
 const MISSES_MIN: u32 = 3;
 
 /// The state of the checks.
 pub(super) struct Comparison {
     due: Time,
-    /// The moment that was missed, and how often.
+    /// The restore point that was missed, and how often.
     missed: Option<(u64, u32)>,
 }
 
@@ -38,13 +38,13 @@ impl Comparison {
         }
     }
 
-    /// Looks for the leader's newest moment in the node's own store, if that is due.
+    /// Looks for the leader's newest restore point in the node's own store, if that is due.
     pub(super) fn advance(&mut self, node: &Moments, client: &mut Client, stop: &AtomicBool) {
         let now = SystemClock.now();
         let Some(newest) = node.age.current(now).filter(|_| now >= self.due) else {
             return;
         };
-        // Retention may have removed a moment that was missed long ago.
+        // Retention may have removed a restore point that was missed long ago.
         let (time, misses) = match self.missed {
             Some((time, misses)) if misses < MISSES_MIN => (time, misses),
             missed => (newest, missed.map_or(0, |(_, misses)| misses)),
@@ -60,7 +60,7 @@ impl Comparison {
     }
 }
 
-/// Returns whether the node's store lacks a moment, or `None` if it does not answer in time.
+/// Returns whether the node's store lacks a restore point, or `None` if it does not answer in time.
 fn lacks(node: &Moments, time: u64, stop: &AtomicBool) -> Option<bool> {
     let (mut runner, name) = (node.open_store().ok()?, name::moment(time));
     let (store, end) = (runner.store(), SystemClock.now().plus(PATIENCE_NS));

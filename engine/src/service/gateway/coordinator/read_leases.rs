@@ -1,14 +1,14 @@
 //! Leaves a read to another gateway that already executes it.
 //!
 //! A TigerBeetle client sends each request to two gateways, and a slow one to the others too. It
-//! accepts the reply from any of them. So a gateway begins a read only when it has the *claim* on
-//! the request ([`shard::shard::reads::claims`]), and otherwise ignores its copy.
+//! accepts the reply from any of them. So a gateway begins a read only when it has the *read lease*
+//! for the request ([`shard::shard::reads::claims`]), and otherwise ignores its copy.
 //!
-//! - A claim is renewed while its read makes progress, so a gateway that is cut off loses it.
-//! - A claim outlasts its reply for a moment, because copies may still be on their way.
-//! - A claim is released when its read is refused, and when the connection for the reply closes,
-//!   which may have lost the reply.
-//! - An older node grants no claims, and the read begins without one.
+//! - A read lease is renewed while its read makes progress, so a gateway that is cut off loses it.
+//! - A read lease outlasts its reply briefly, because copies may still be on their way.
+//! - A read lease is released when its read is refused, and when the connection for the reply
+//!   closes, which may have lost the reply.
+//! - An older node grants no read leases, and the read begins without one.
 
 use std::collections::hash_map::Entry;
 
@@ -33,26 +33,27 @@ use crate::service::gateway::{limits, once};
 
 const _: () = assert!(limits::PROBE_NS <= CLAIM_NS / 4, "a renewal may be late");
 
-/// A claim that this gateway has, or has asked for.
+/// A read lease that this gateway has, or has requested.
 #[derive(Clone, Copy, Debug)]
 struct Claim {
     /// The id of the client request.
     request: u64,
-    /// The origin under which the claim was taken.
+    /// The client identity under which the read lease was taken.
     origin: Origin,
     /// The connection that the reply was for, once the request has ended.
     ended_on: Option<ClientConnectionId>,
-    /// The head of a request about the claim, without its id.
+    /// The head of a request about the read lease, without its id.
     head: RequestHead,
     renew_at: Time,
 }
 
-/// The newest claim of each client, until it has lapsed.
+/// The newest read lease of each client, until it has lapsed.
 #[derive(Debug, Default)]
 pub(super) struct ReadClaims(FxHashMap<u128, Claim>);
 
 impl ReadClaims {
-    /// Returns the step that takes the claim on a request whose session is valid, or `None` if it needs none.
+    /// Returns the step that takes the read lease for a request whose session is valid, or `None` if it needs
+    /// none.
     pub(super) fn take(
         &mut self,
         id: u64,
@@ -92,7 +93,7 @@ impl ReadClaims {
         Some(Step::Enter(Phase::Claim, vec![ask]))
     }
 
-    /// Lets a read begin, or drops it if the answer says that another gateway has its claim.
+    /// Lets a read begin, or drops it if the answer says that another gateway has its read lease.
     pub(super) fn answered(
         &mut self,
         read: &ClientRequest,
@@ -106,7 +107,7 @@ impl ReadClaims {
         Step::Drop
     }
 
-    /// Renews the claims that are due, and forgets those that have lapsed.
+    /// Renews the read leases that are due, and forgets those that have lapsed.
     pub(super) fn renew(
         &mut self,
         requests: &Requests,
@@ -138,7 +139,7 @@ impl ReadClaims {
         }
     }
 
-    /// Releases the claim on a client's request, so that any gateway can take it.
+    /// Releases the read lease for a client's request, so that any gateway can take it.
     pub(super) fn release(&mut self, id: u64, client: u128, sub_requests: &mut SubRequests) {
         if let Entry::Occupied(claim) = self.0.entry(client)
             && claim.get().request == id
@@ -147,7 +148,7 @@ impl ReadClaims {
         }
     }
 
-    /// Releases the claims of the requests that have ended on a closed connection.
+    /// Releases the read leases of the requests that have ended on a closed connection.
     pub(super) fn gone(&mut self, connection: ClientConnectionId, sub_requests: &mut SubRequests) {
         let has_ended = |_: &u128, claim: &mut Claim| claim.ended_on == Some(connection);
         for (_, claim) in self.0.extract_if(has_ended) {

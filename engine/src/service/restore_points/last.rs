@@ -1,9 +1,9 @@
-//! The last moment of a node that stops, which brings every acknowledged change into the backup.
+//! The final restore point of a node that stops, which brings every acknowledged change into the backup.
 //!
-//! The node's cores hand over their leaderships as usual. They refuse changes in the groups that they
-//! still lead, and keep running until the store has a moment after all earlier changes, or until
-//! [`STOP_PATIENCE`] has passed. The node asks for that moment with a mark in group 0, because the
-//! maker may be on any node.
+//! The node's cores hand over their leaderships as usual. They refuse changes in the groups that
+//! they still lead, and keep running until the store has a restore point after all earlier changes,
+//! or until [`STOP_PATIENCE`] has passed. The node requests that restore point with a backup
+//! barrier in group 0, because the maker may be on any node.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
@@ -32,10 +32,10 @@ const STOP_PATIENCE: Duration = Duration::from_secs(5);
 /// The time after which a request to a group is not repeated, so that a node without a quorum soon
 /// judges by its own replicas.
 const ASK_PATIENCE: Duration = Duration::from_millis(500);
-/// The first pause between two looks at the store. Each further one is longer by as much.
+/// The first pause between two checks of the store. Each further pause grows by this amount.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// A handle to the thread that awaits the last moment. Clones share the thread.
+/// A handle to the thread that awaits the final restore point. Clones share the thread.
 #[derive(Clone, Debug)]
 pub(crate) struct LastMoment {
     begin: Sender<()>,
@@ -55,7 +55,7 @@ impl LastMoment {
         thread.spawn(run).map(|_| Self { begin, age })
     }
 
-    /// Stops the cores, and makes them wait for the last moment.
+    /// Stops the cores, and makes them wait for the final restore point.
     pub(crate) fn stop(&self, cores: &Stopper) {
         let until = SystemClock.now().plus(STOP_PATIENCE.as_nanos() as u64);
         self.age.begin_stop(until);
@@ -97,7 +97,7 @@ impl Need {
             _ if changed_at < marked_at => marks.marked_time.get(),
             closed => closed?,
         };
-        // A replica that knows no mark does not know its last change either.
+        // A replica that knows no barrier does not know its last change either.
         let index = if marked_at > 0 { changed_at } else { u64::MAX };
         Some(Self { time, index })
     }
@@ -123,7 +123,7 @@ impl Moments {
             if self.is_met(&needs, moment.as_ref()) {
                 return self.age.end_stop();
             }
-            // The moment that answers a mark may be too early for a group whose time is ahead.
+            // The restore point that answers a barrier may be too early for a group whose time is ahead.
             if asked_at <= self.age.newest().unwrap_or(0)
                 && let [Some(reply)] = &client.request_all(&[ask(0, MARK_MOMENT)])[..]
                 && let Ok(marked) = Marked::read_from_bytes(reply)
@@ -135,7 +135,8 @@ impl Moments {
         }
     }
 
-    /// Returns whether the newest known moment meets all needs. `read` is that moment or an earlier one.
+    /// Returns whether the newest known restore point meets all needs. `read` is that restore point or an
+    /// earlier one.
     fn is_met(&self, needs: &[Option<Need>], read: Option<&StoredMoment>) -> bool {
         let newest = self.age.newest().unwrap_or(0);
         let mut marks = read.into_iter().flat_map(StoredMoment::marks);
@@ -167,8 +168,8 @@ impl Moments {
         }
     }
 
-    /// Returns the store's newest moment, if that is this cluster's and is after `known`.
-    /// It gives up at the monotonic time `until`.
+    /// Returns the store's newest restore point, if that is this cluster's and is after `known`. It
+    /// gives up at the monotonic time `until`.
     fn later_moment(
         &self,
         runner: &mut Runner<NodeStore>,
@@ -190,7 +191,7 @@ impl Moments {
     }
 }
 
-/// Returns the request of an operation that asks for nothing in particular.
+/// Returns a request for this operation with default arguments.
 fn ask(group: usize, operation: u8) -> Ask {
     Ask {
         group: group as u64,

@@ -1,4 +1,4 @@
-//! Tests three gateways that get copies of one read, with the real claims of three nodes.
+//! Tests three gateways that get copies of one read, with the real read leases of three nodes.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ struct Cluster {
     gateways: Vec<Coordinator>,
     claims: [Claims; 3],
     leader: usize,
-    /// True if the nodes are of a version without claims.
+    /// True if the nodes are of a version without read leases.
     is_older: bool,
     /// True if the cores no longer confirm that reads are in progress.
     is_stuck: bool,

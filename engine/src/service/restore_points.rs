@@ -1,5 +1,5 @@
-//! The thread that runs the moment maker while its node leads group 0, and otherwise follows the
-//! backup's age.
+//! The thread that runs the maker of restore points while its node leads group 0, and otherwise
+//! follows the backup's age.
 //!
 //! The maker reaches the groups as an ordinary client, through a second thread. Each period of
 //! leadership has a maker and a connection to the store of its own.
@@ -57,12 +57,12 @@ const MARKS: Ask = Ask {
     body: Vec::new(),
 };
 
-/// The nanoseconds between two moments while the ledger changes.
+/// The nanoseconds between two restore points while the ledger changes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Periods {
     pub(crate) usual: u64,
-    /// The period under a light load that goes on, where the requests are all of the store's bill.
-    /// It is 0 if the usual period holds for every load.
+    /// The period under a sustained light load, where requests make up all of the store's cost. It
+    /// is 0 if the usual period holds for every load.
     pub(crate) light: u64,
 }
 
@@ -96,7 +96,7 @@ type Requests = Vec<(u64, Ask)>;
 type Answers = Vec<(u64, Option<Bytes>)>;
 
 impl Moments {
-    /// Starts the thread, which is awaited at a stop, and that of the last moment.
+    /// Starts the thread, which is awaited at a stop, and that of the final restore point.
     pub(crate) fn start(self) -> io::Result<(ServiceThread, LastMoment)> {
         let moments = Arc::new(self);
         let last = LastMoment::start(Arc::clone(&moments))?;
@@ -162,7 +162,7 @@ impl Moments {
         }
     }
 
-    /// Makes moments until the node stops, another node leads group 0, or the store is forbidden.
+    /// Makes restore points until the node stops, another node leads group 0, or the store is forbidden.
     fn lead(&self, client: &mut Client, stop: &AtomicBool) -> io::Result<()> {
         let (mut runner, groups) = (self.open_store()?, Groups::default());
         let (store, (asks, answers)) = (runner.store(), self.start_asking()?);
@@ -184,7 +184,7 @@ impl Moments {
         let mut look_at = 0;
         while !stop.load(Ordering::Acquire) {
             if SystemClock.now().0 >= look_at {
-                // A busy core may miss one question, and that must not end the maker.
+                // A busy core may miss one query, and that must not end the maker.
                 if self.leader(client).is_ok_and(|leader| leader != self.node)
                     || (client.placement_of(self.node)).is_some_and(|own| own.withholds_uploads)
                 {
@@ -218,7 +218,8 @@ impl Moments {
         settings.policy = self.cold.stay.policy();
         settings.thin_every = u64::try_from(self.cold.chores_every.as_nanos()).unwrap_or(u64::MAX);
         if let Policy::Expire(seconds) | Policy::Lock(seconds) = settings.policy {
-            // Log expires only up to a state, so a short period needs frequent states.
+            // The stored log expires only up to a stored snapshot, so a short retention needs frequent
+            // snapshots.
             let quarter = seconds.saturating_mul(250_000_000);
             settings.state_every = settings.state_every.min(quarter);
         }

@@ -1,21 +1,21 @@
-//! Host-wide claims on CPUs, which keep two nodes from pinning cores to the same CPU.
+//! Host-wide reservations of CPUs, which keep two nodes from pinning cores to the same CPU.
 //!
-//! - A claim is a Unix socket bound to an abstract name. It needs no file and no privileges, and
-//!   the kernel releases it however the process ends.
-//! - Containers with separate network namespaces do not see each other's claims. The driver detects
-//!   the resulting contention at run time.
+//! - A reservation is a Unix socket bound to an abstract name. It needs no file and no privileges,
+//!   and the kernel releases it however the process ends.
+//! - Containers with separate network namespaces do not see each other's reservations. The driver
+//!   detects the resulting contention at run time.
 
 use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// The CPU claims that one node holds.
+/// The CPU reservations that one node holds.
 #[derive(Debug, Default)]
 pub(crate) struct Claims(Vec<UnixDatagram>);
 
 impl Claims {
-    /// Claims a CPU. Returns false if another node holds it. If the system does not support claims,
-    /// every CPU counts as free.
+    /// Reserves a CPU. Returns false if another node holds it. If the system does not support
+    /// reservations, every CPU counts as free.
     pub(super) fn take(&mut self, cpu: usize) -> bool {
         let name = format!("quorate/cpu/{cpu}");
         let claimed =
@@ -27,7 +27,7 @@ impl Claims {
         true
     }
 
-    /// Releases all claims.
+    /// Releases all reservations.
     pub(super) fn clear(&mut self) {
         self.0.clear();
     }
@@ -35,7 +35,7 @@ impl Claims {
 
 #[test]
 fn a_processor_is_taken_once_until_its_node_ends() {
-    // No machine has a CPU with this number, so no running node has claimed it.
+    // No machine has a CPU with this number, so no running node has reserved it.
     const CPU: usize = 1 << 40;
     let (mut one, mut other) = (Claims::default(), Claims::default());
     assert!(one.take(CPU) && !other.take(CPU) && other.take(CPU + 1));
