@@ -30,7 +30,7 @@ use crate::node::plan::Plan;
 pub use crate::node::plan::try_port;
 use crate::node::security::{Report, Security};
 use crate::runtime::core::{Cores, Stopper};
-use crate::runtime::cpus::{self, claims::Claims};
+use crate::runtime::cpus::{self, reservations::Claims};
 use crate::runtime::descriptors;
 use crate::runtime::driver::gateway_channel::GatewayChannel;
 use crate::runtime::driver::{Build, CoreConfig};
@@ -203,7 +203,7 @@ impl Start<'_> {
         let (node, notices) = (folder.node(), writer.notices());
         counters.tell_to(notices.clone());
         writer.is_of(node);
-        let plan = Plan::new(dir, (folder.layout(), node), options, addresses, &security)?;
+        let plan = Plan::new(dir, folder.layout(), node, options, addresses, &security)?;
         let (addresses, layout, listen) = (plan.addresses, &plan.layout, plan.listen);
         security.check(dir, layout, node)?;
         tell_start(&notices, layout, listen, options, dir);

@@ -1,5 +1,5 @@
-//! Membership changes from the outside: queries a cluster's nodes, submits a change, and formats
-//! the folder of a joining node.
+//! The client's side of membership changes: it queries a cluster's nodes, submits a change, and
+//! formats the folder of a joining node.
 //!
 //! The founding layout remains the cluster's identity. A joining node stores that layout with
 //! itself appended.
@@ -130,5 +130,5 @@ pub fn format_joining_with_origin(
             names = names.with_node(node.id, name);
         }
     }
-    crate::storage::log::format_among(dir, &options, &names, (founders, origin))
+    crate::storage::log::format_among(dir, &options, &names, founders, origin)
 }

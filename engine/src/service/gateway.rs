@@ -59,7 +59,7 @@ use crate::service::gateway::acceptor::Acceptor;
 use crate::service::gateway::counters::Counters;
 use crate::service::gateway::registrations::Registrations;
 use crate::service::gateway::serve::{Common, EventLoop};
-use crate::service::region::abroad::Abroad;
+use crate::service::region::remote::Abroad;
 
 /// Wraps a ledger in client sessions, which make retried requests execute exactly once. Every node
 /// must use the result as the group's state machine, whether or not it runs a gateway.
@@ -88,7 +88,7 @@ pub(crate) struct GatewaySecurity {
 pub(crate) struct GatewaySetup {
     pub(crate) security: GatewaySecurity,
     pub(crate) remote: Option<Abroad>,
-    /// The bound on the staleness of reads, if the own node may answer them.
+    /// The bound on the staleness of reads, if the local node may answer them.
     pub(crate) stale_reads_ms: Option<u32>,
     pub(crate) lookup: Option<Lookup>,
     pub(crate) awake_ns: u64,

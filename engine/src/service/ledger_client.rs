@@ -22,14 +22,14 @@
 //!   free capacity.
 //! - While a request is overdue, the client searches for nodes that have joined or moved.
 
-mod ask;
-mod calls;
+mod call;
 pub mod choices;
 mod demands;
 #[doc(hidden)]
 pub mod dispatcher;
 mod gateways;
 mod sessionless;
+mod signatures;
 mod slot;
 mod worker;
 
@@ -57,7 +57,7 @@ use crate::network::addresses::place::Place;
 use crate::network::tls::Tls;
 use crate::service::gateway::coordinator::withdrawal::WITH_DUPLICATES;
 use crate::service::gateway::shapes::shape_of;
-use crate::service::ledger_client::ask::Ask;
+use crate::service::ledger_client::call::Ask;
 pub use crate::service::ledger_client::slot::Pending;
 use crate::service::ledger_client::worker::{Route, Worker};
 
@@ -198,8 +198,8 @@ impl LedgerClient {
         }
     }
 
-    /// Returns a client with the same connections whose reads ask only the group of this ledger, and so
-    /// choose among duplicates. The ledger must be below `u32::MAX`.
+    /// Returns a client with the same connections whose reads query only the group of this ledger,
+    /// and so choose among duplicates. The ledger must be below `u32::MAX`.
     #[must_use]
     pub fn reading_group_of(self, ledger: u32) -> Self {
         Self {
@@ -281,8 +281,8 @@ impl LedgerClient {
         )
     }
 
-    /// Returns the balances that accounts had at given times, for at most 256 moments per call. An
-    /// account that did not exist at its moment is left out.
+    /// Returns the balances that accounts had at given times, for at most 256 queries per call. An
+    /// account that did not exist at the requested time is left out.
     ///
     /// # Errors
     /// `Busy`, `TooMuch`, `Closed`.

@@ -41,7 +41,7 @@ pub const FORMAT_VERSION: u64 = 1;
 /// The format of an encrypted folder.
 const FORMAT_ENCRYPTED: u64 = 2;
 /// The format of a restored cluster's folder. A version that ignored its origin would join nodes of
-/// another history.
+/// another timeline.
 const FORMAT_RESTORED: u64 = 3;
 /// The format of a folder that is both, and the newest that `Folder::open` reads.
 const FORMAT_RESTORED_ENCRYPTED: u64 = 4;
@@ -110,7 +110,8 @@ pub struct Folder {
 pub(crate) fn format_with<E: From<EngineError>>(
     dir: &Path,
     options: &FormatOptions,
-    (founders, origin): (usize, Option<Origin>),
+    founders: usize,
+    origin: Option<Origin>,
     mut make_log: impl FnMut(u16, &Path) -> Result<(), E>,
 ) -> Result<(), E> {
     let (layout, node) = (&options.layout, options.node);
@@ -234,9 +235,9 @@ impl Folder {
         Ok(Self::read(dir, cluster, |_| Ok(()))?.1)
     }
 
-    /// Returns the cluster's number and the places at which a program on this machine looks for its
-    /// nodes, beginning with the folder's own node. `given` has the addresses with which that node is
-    /// started. The folder is not locked, so the node may be running.
+    /// Returns the cluster's number and the addresses at which a program on this machine looks for
+    /// its nodes, beginning with the folder's own node. `given` has the addresses with which that
+    /// node is started. The folder is not locked, so the node may be running.
     ///
     /// # Errors
     /// Returns the errors of `peek`, and those of [`Addresses::read`].
@@ -331,8 +332,8 @@ impl Folder {
         self.origin.map_or(digest, |origin| origin.mix(digest))
     }
 
-    /// Returns true if this node founded a restored cluster, and a core has no state at all. Its
-    /// disk has then been replaced. Such nodes must not elect one another and begin an empty ledger.
+    /// Returns true if this node founded a restored cluster, and a core has no snapshot at all. Its disk has
+    /// then been replaced. Such nodes must not elect one another and begin an empty ledger.
     pub(crate) fn lacks_restored_state(&self, core: u16) -> bool {
         let is_manifest = |file: fs::DirEntry| {
             let name = file.file_name().to_str().and_then(Name::parse);
@@ -611,12 +612,9 @@ mod tests {
     }
 
     fn format_here(dir: &Path, options: &FormatOptions) -> Result<(), EngineError> {
-        format_with(
-            dir,
-            options,
-            (options.layout.nodes.len(), None),
-            |_, path| fs::write(path.join("log"), b"log").map_err(EngineError::file("write", path)),
-        )
+        format_with(dir, options, options.layout.nodes.len(), None, |_, path| {
+            fs::write(path.join("log"), b"log").map_err(EngineError::file("write", path))
+        })
     }
 
     fn formatted() -> tempfile::TempDir {
@@ -654,7 +652,7 @@ mod tests {
         let origin = crate::config::origin::Origin::noted_in("# restored 7 8 9");
         for (founders, origin, lacks) in [(2, origin, true), (1, origin, false), (2, None, false)] {
             let dir = tempfile::tempdir().expect("a temporary folder");
-            format_with::<EngineError>(dir.path(), &options(), (founders, origin), |_, _| Ok(()))
+            format_with::<EngineError>(dir.path(), &options(), founders, origin, |_, _| Ok(()))
                 .expect("an empty folder can be formatted");
             let folder = Folder::open(dir.path(), None).expect("it was formatted");
             folder.mark_encrypted().expect("it can be written");
@@ -736,7 +734,7 @@ mod tests {
     #[test]
     fn an_interrupted_format_is_never_started() {
         let dir = tempfile::tempdir().expect("a temporary folder");
-        let broken = format_with(dir.path(), &options(), (1, None), |core, path| match core {
+        let broken = format_with(dir.path(), &options(), 1, None, |core, path| match core {
             0 => Ok(()),
             _ => Err(EngineError::file("write", path)(std::io::Error::other(
                 "disk full",

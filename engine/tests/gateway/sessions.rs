@@ -12,10 +12,8 @@ use net::tigerbeetle::operation::{
 };
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
-use crate::gateway::Bank;
 use crate::gateway::caller::{Caller, account, batch, statuses, transfer};
-
-const CREATED: u32 = u32::MAX;
+use crate::gateway::{Bank, CREATED};
 
 fn money_moves(io: Io) {
     let bank = Bank::open(io, 1, 2, 3);
@@ -58,14 +56,8 @@ fn money_moves(io: Io) {
     assert_eq!(found.len(), 4 * 128, "three of all groups, and the trailer");
 }
 
-#[test]
-fn money_moves_over_threads() {
-    money_moves(Io::Threads);
-}
-
-#[test]
-fn money_moves_over_glommio() {
-    money_moves(Io::Glommio);
+on_both_drivers! {
+    money_moves
 }
 
 #[test]
@@ -269,7 +261,7 @@ fn who_is_gone_is_forgotten_and_told_and_who_is_quiet_is_not() {
     forgets_only_who_is_gone(1);
 }
 
-/// The short-lived sessions never come to the threads of the two that stay.
+/// The short-lived sessions never use the threads of the two long-lived ones.
 #[test]
 fn registrations_at_other_threads_of_the_gateway_end_no_quiet_session() {
     forgets_only_who_is_gone(4);

@@ -23,7 +23,7 @@ use crate::records::TIMEOUT_MS_DEFAULT;
 use crate::response::{self, Body, Response};
 use crate::stopping::Stop;
 
-/// The time between two looks at the groups while nothing changes.
+/// The time between two polls of the groups while nothing changes.
 const POLL: Duration = Duration::from_millis(100);
 /// The time after which a silent stream sends a comment, so that proxies keep it open.
 const HEARTBEAT_NS: u64 = 15_000_000_000;
@@ -67,7 +67,7 @@ pub(crate) async fn serve(
     let stream = Stream::new(groups, after, AHEAD).map_err(problem)?;
     let (chunks, events) = mpsc::channel(1);
     tokio::task::spawn_blocking(move || {
-        let work = |client: &mut Client| follow(client, stream, (&caller, &stop), begun, &chunks);
+        let work = |client: &mut Client| follow(client, stream, &caller, &stop, begun, &chunks);
         handler.clients.with_groups(holder, PATIENCE, work);
         drop(share);
     });
@@ -110,7 +110,8 @@ fn page(
 fn follow(
     client: &mut Client,
     mut stream: Stream,
-    (caller, stop): (&Caller, &Stop),
+    caller: &Caller,
+    stop: &Stop,
     begun: oneshot::Sender<Result<(), Problem>>,
     chunks: &mpsc::Sender<Bytes>,
 ) {

@@ -17,7 +17,7 @@ use crate::error::ExportError;
 
 /// The number of rows in a row group, which are held in memory.
 const GROUP_ROWS: usize = 1 << 16;
-/// The names of the export's own files. Readers of Parquet skip names that begin with a point.
+/// The names of the export's own files. Readers of Parquet skip names that begin with a dot.
 const LOCK: &str = ".lock";
 const UNFINISHED: &str = ".unfinished";
 
@@ -77,7 +77,8 @@ impl Folder {
 /// Lists the entries of a folder whose names have this beginning and this end, the last name first.
 pub(crate) fn newest_first(
     dir: &Path,
-    (start, end): (&str, &str),
+    start: &str,
+    end: &str,
 ) -> Result<Vec<PathBuf>, ExportError> {
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),

@@ -114,7 +114,7 @@ impl Planner<'_> {
         let commit = |placement: &[usize]| self.distances.leader(placement).commit_us;
         let best = |domains| {
             let all = permitted.iter().filter_map(|leader| {
-                around(&self.distances, (*leader, &permitted), replicas, domains)
+                around(&self.distances, *leader, &permitted, replicas, domains)
             });
             let trips = |sites: &[usize]| {
                 Vec::from_iter(
@@ -178,7 +178,8 @@ impl Planner<'_> {
         let best_of = |leader: &usize| {
             around(
                 &self.distances,
-                (*leader, &sites),
+                *leader,
+                &sites,
                 (*replicas).max(1),
                 self.constraint(true),
             )
@@ -252,8 +253,8 @@ impl Planner<'_> {
         placements.into_iter().map(name).collect()
     }
 
-    /// Returns the latency of every pair, and the summary of those abroad. Each pair takes the best of its
-    /// payer's `deciders`, and a payer without any decides itself.
+    /// Returns the latency of every pair, and the summary of those between regions. Each pair takes
+    /// the best of its payer's `deciders`, and a payer without any decides itself.
     fn predict(&self, leaders: &[Leader], deciders: &[Vec<Leader>]) -> (Vec<Pair>, Option<Abroad>) {
         let (mut pairs, mut sum, mut weights, regions) = (Vec::new(), 0, 0, &self.request.regions);
         for (payer, payee) in self::pairs(leaders.len()) {
@@ -337,7 +338,8 @@ impl Planner<'_> {
         estimated.map(named).collect()
     }
 
-    fn describe(&self, (cluster, sites): &Placed, decides: bool) -> report::Cluster {
+    fn describe(&self, planned: &Placed, decides: bool) -> report::Cluster {
+        let (cluster, sites) = planned;
         let domains = &self.domains[usize::from(decides)];
         let placement = |sites: &[usize]| Placement {
             sites: sites

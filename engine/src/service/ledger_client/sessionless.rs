@@ -11,7 +11,7 @@ use raft::ids::Time;
 
 use crate::service::gateway::coordinator::withdrawal::WITHOUT_SESSION;
 use crate::service::gateway::limits::{SESSIONLESS_BYTES_MAX, SESSIONLESS_MAX};
-use crate::service::ledger_client::ask::Ask;
+use crate::service::ledger_client::call::Ask;
 use crate::service::ledger_client::dispatcher::{LANES, Outgoing, body_of};
 
 /// The age up to which a request counts against the window, and the bytes of that window.
@@ -28,7 +28,7 @@ const fn weight(ask: &Ask) -> usize {
 #[derive(Debug, Default)]
 pub(super) struct Sessionless {
     unsent: VecDeque<Ask>,
-    /// The calls in flight by client id, which rises, each with the time at which it was sent.
+    /// The calls in flight by their ascending client ids, each with the time at which it was sent.
     sent: BTreeMap<u128, (Time, Ask)>,
     bytes: usize,
     /// The weights of the requests in the window, by the time at which they leave it and their client id.

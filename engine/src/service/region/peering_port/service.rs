@@ -19,7 +19,7 @@ use transaction::{Ask, address};
 use crate::service::background::Runner;
 use crate::service::gateway::coordinator::Effect;
 use crate::service::region::name_of;
-use crate::service::region::peering_port::forward::{Done, Forwarder, Question, create_accounts};
+use crate::service::region::peering_port::forward::{Forwarder, Question, create_accounts};
 use crate::service::region::peering_port::queue::Queue;
 use crate::service::region::peering_port::rates::Rates;
 use crate::service::region::peering_port::shares::Shares;
@@ -30,7 +30,7 @@ const WAITING_PER_REGION: usize = 256;
 /// one with a single group. The latter is usually a decision cluster, whose commits are slow.
 const BATCHES_PER_KIND: usize = 3;
 const BATCHES_PER_KIND_ONE_GROUP: usize = 7;
-/// The time by which a decision on the shortcut follows its reservation at least. They are in different
+/// The minimum delay between a reservation and its decision on the shortcut. They are in different
 /// batches, and a decision that comes first costs another commit.
 const HEAD_START_NS: u64 = 3_000_000;
 
@@ -48,7 +48,7 @@ pub enum Output<C> {
     Warning(String),
 }
 
-/// The origin of a request, and its head.
+/// The sender of a request, and its head.
 #[derive(Clone, Copy)]
 struct Arrival<C> {
     connection: C,
@@ -203,8 +203,8 @@ impl<C: Copy + 'static> PeeringService<C> {
         while self.begin_batches() {
             effects.append(&mut self.runner.turn(now));
         }
-        for done in self.forwarder.done.take() {
-            self.reply(done);
+        for (question, reply) in self.forwarder.done.take() {
+            self.reply(question, reply);
         }
         effects
     }
@@ -227,7 +227,7 @@ impl<C: Copy + 'static> PeeringService<C> {
         std::iter::from_fn(next).map(begin).count() > 0
     }
 
-    fn reply(&mut self, (question, reply): Done<C>) {
+    fn reply(&mut self, question: Question<C>, reply: Result<Vec<u8>, Status>) {
         let Question {
             connection,
             cluster,
