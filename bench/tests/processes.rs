@@ -159,53 +159,19 @@ fn a_program_that_is_not_there_is_told() {
 
 #[test]
 fn options_out_of_range_are_refused_by_name() {
-    let check = |options: Options, name: &str| {
+    let check = |name: &str, change: fn(&mut Options)| {
+        let mut options = short();
+        change(&mut options);
         let error = run(&options, &mut Silent).expect_err("it is out of range");
         assert!(
             matches!(error, BenchError::Option { option, .. } if option == name),
             "{error}"
         );
     };
-    check(
-        Options {
-            replicas: 2,
-            ..short()
-        },
-        "--replicas",
-    );
-    check(
-        Options {
-            batch: 8190,
-            ..short()
-        },
-        "--batch",
-    );
-    check(
-        Options {
-            groups: 5,
-            ..short()
-        },
-        "--clients",
-    );
-    check(
-        Options {
-            zipf: Some(-1.0),
-            ..short()
-        },
-        "--zipf",
-    );
-    check(
-        Options {
-            rate: Some(f64::NAN),
-            ..short()
-        },
-        "--rate",
-    );
-    check(
-        Options {
-            duration: Duration::ZERO,
-            ..short()
-        },
-        "--duration",
-    );
+    check("--replicas", |it| it.replicas = 2);
+    check("--batch", |it| it.batch = 8190);
+    check("--clients", |it| it.groups = 5);
+    check("--zipf", |it| it.zipf = Some(-1.0));
+    check("--rate", |it| it.rate = Some(f64::NAN));
+    check("--duration", |it| it.duration = Duration::ZERO);
 }

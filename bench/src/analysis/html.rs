@@ -69,8 +69,8 @@ pub fn html(text: &str, reports: &[(String, SavedReport)], sweep: Option<&Sweep>
                 @for (name, report) in reports.iter().filter(|(_, report)| report.headline != title) {
                     p { (name) ": " (report.headline) }
                 }
-                (lines("Throughput over time", (&SECOND, &RATE), &rates))
-                (lines("Latency by percentile, as far as the samples reach", (&PERCENTILE, &LATENCY), &Vec::from_iter(curves)))
+                (lines("Throughput over time", &SECOND, &RATE, &rates))
+                (lines("Latency by percentile, as far as the samples reach", &PERCENTILE, &LATENCY, &Vec::from_iter(curves)))
                 @for (name, report) in reports {
                     @if let Some(why) = &report.latency.why_not { p { (prefixed(name, "These latencies are not valid")) " (" (why) ")." } }
                 }
@@ -99,7 +99,7 @@ fn against_load(sweep: &Sweep) -> Markup {
         line("p50", &|step| step.figures.p50_ns),
         line("goal", &|_| Some(sweep.p99_goal_ns)),
     ];
-    lines("Latency against load", (&OFFERED, &LATENCY), &all)
+    lines("Latency against load", &OFFERED, &LATENCY, &all)
 }
 
 /// Returns the transfers of each whole second.

@@ -1,7 +1,7 @@
 //! Named threads, and groups of threads that run until their owner stops them.
 
 use crate::basics::error::BenchError;
-use crate::basics::progress::Phase;
+use crate::basics::progress::{Phase, Progress};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
@@ -34,6 +34,14 @@ pub(crate) fn in_parallel<T: Send, R: Send>(
 pub(crate) fn check_stopped(stopped: &AtomicBool) -> Result<(), BenchError> {
     let during = Phase::Load;
     match stopped.load(Ordering::Relaxed) {
+        true => Err(BenchError::Cancelled { during }),
+        false => Ok(()),
+    }
+}
+
+/// Returns an error if the observer has cancelled the run, which is in the phase `during`.
+pub(crate) fn check_cancelled(progress: &dyn Progress, during: Phase) -> Result<(), BenchError> {
+    match progress.cancelled() {
         true => Err(BenchError::Cancelled { during }),
         false => Ok(()),
     }

@@ -12,6 +12,7 @@ use crate::basics::error::BenchError;
 use crate::basics::options::BATCH_MAX;
 use crate::basics::progress::{Phase, Progress};
 use crate::basics::ticker::Ticker;
+use crate::basics::worker::check_cancelled;
 use crate::generator::chains::{ChainFate, ChainLog};
 use crate::generator::inquiry::{Inquiry, NodeTally, Sums, ask, records_of};
 use crate::generator::proof::Case;
@@ -205,11 +206,7 @@ pub(crate) fn await_ends(
     let deadline = case.clock.now().saturating_add(nanos(case.limit));
     let ticker = Ticker::every(POLL_NS)?;
     while case.clock.now() < deadline && are_reserved(case)? {
-        if progress.cancelled() {
-            return Err(BenchError::Cancelled {
-                during: Phase::Settle,
-            });
-        }
+        check_cancelled(progress, Phase::Settle)?;
         ticker.wait();
     }
     Ok(())

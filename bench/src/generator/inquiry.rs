@@ -261,10 +261,10 @@ impl Inquiry<'_> {
                 .map_err(|fault| BenchError::Protocol { node, fault })?
                 .iter()
                 .peekable();
-            for (account, balance) in (from..).zip(part) {
+            for (account, &(debits, credits)) in (from..).zip(part) {
                 let id = account_id(group, account).to_le_bytes();
                 let record = records.next_if(|record| record[..ID_SIZE] == id);
-                if !record.is_some_and(|record| has_balance(record, *balance)) {
+                if !record.is_some_and(|record| has_balance(record, debits, credits)) {
                     tally.conserved = false;
                     tally.find(Finding::Balance {
                         node,
@@ -397,7 +397,7 @@ pub(crate) fn records_of<T: FromBytes + Immutable + KnownLayout + Unaligned>(
 }
 
 /// Returns whether an account has these posted debits and credits, and no pending amounts.
-fn has_balance(record: &[u8; RECORD_SIZE], (debits, credits): (u128, u128)) -> bool {
+fn has_balance(record: &[u8; RECORD_SIZE], debits: u128, credits: u128) -> bool {
     let amount =
         |at: usize| u128::from_le_bytes(*record[at..].first_chunk().expect("inside the record"));
     [amount(16), amount(32), amount(48), amount(64)] == [0, debits, 0, credits]

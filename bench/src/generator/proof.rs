@@ -12,6 +12,7 @@ use crate::basics::clock::{Clock, nanos};
 use crate::basics::error::BenchError;
 use crate::basics::progress::{Phase, Progress};
 use crate::basics::ticker::Ticker;
+use crate::basics::worker::check_cancelled;
 use crate::generator::acks::{Due, Fate, StreamLog};
 use crate::generator::chain_proof::{atomicity, await_ends};
 use crate::generator::chains::ChainLog;
@@ -108,11 +109,7 @@ fn level(
     let deadline = case.clock.now().saturating_add(nanos(case.limit));
     let ticker = Ticker::every(POLL_NS)?;
     loop {
-        if progress.cancelled() {
-            return Err(BenchError::Cancelled {
-                during: Phase::Settle,
-            });
-        }
+        check_cancelled(progress, Phase::Settle)?;
         let mut replicas: BTreeMap<u32, Vec<(u32, GroupStatus)>> = BTreeMap::new();
         for (position, node) in case.target.nodes.iter().enumerate() {
             for status in observers.statuses(position)? {

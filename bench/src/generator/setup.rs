@@ -6,6 +6,7 @@ use crate::basics::host;
 use crate::basics::options::BATCH_MAX;
 use crate::basics::progress::{Phase, Progress};
 use crate::basics::ticker::Ticker;
+use crate::basics::worker::check_cancelled;
 use crate::generator::workload::{RECORD_SIZE, Workload};
 use crate::nodes::access::Access;
 use crate::nodes::control::{Control, Question};
@@ -108,11 +109,7 @@ pub(crate) fn wait_for_leaders(
     let ticker = Ticker::every(POLL_NS)?;
     loop {
         watch(Phase::Start)?;
-        if progress.cancelled() {
-            return Err(BenchError::Cancelled {
-                during: Phase::Start,
-            });
-        }
+        check_cancelled(progress, Phase::Start)?;
         let mut leaders: Vec<Option<usize>> = vec![None; target.groups as usize];
         let mut missing = Vec::new();
         for node in 0..target.nodes.len() {
@@ -176,11 +173,7 @@ pub(crate) fn create_accounts(
         let mut from = 0;
         let mut deadline = clock.now().saturating_add(nanos(limit));
         while from < per_group {
-            if progress.cancelled() {
-                return Err(BenchError::Cancelled {
-                    during: Phase::Accounts,
-                });
-            }
+            check_cancelled(progress, Phase::Accounts)?;
             let count = (per_group - from).min(BATCH_MAX);
             if try_accounts(observers, workload, group, leader, from, count)? {
                 from += count;
@@ -214,11 +207,7 @@ pub(crate) fn await_memory(
     let ticker = Ticker::every(POLL_NS)?;
     while pids.iter().any(|&pid| host::has_thread(pid, MEMORY_THREAD)) {
         watch(Phase::Accounts)?;
-        if progress.cancelled() {
-            return Err(BenchError::Cancelled {
-                during: Phase::Accounts,
-            });
-        }
+        check_cancelled(progress, Phase::Accounts)?;
         ticker.wait();
     }
     Ok(())

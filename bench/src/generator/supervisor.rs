@@ -7,6 +7,7 @@ use crate::basics::host::Disk;
 use crate::basics::options::Options;
 use crate::basics::progress::{Phase, Progress};
 use crate::basics::ticker::Ticker;
+use crate::basics::worker::check_cancelled;
 use crate::generator::acks::StreamLog;
 use crate::generator::chains::ChainLog;
 use crate::generator::setup::{Observers, Watch};
@@ -330,11 +331,7 @@ impl Look<'_, '_, '_> {
 
     fn check(&mut self, during: Phase) -> Result<(), BenchError> {
         (self.watch)(during)?;
-        if self.progress.cancelled() {
-            Err(BenchError::Cancelled { during })
-        } else {
-            Ok(())
-        }
+        check_cancelled(&*self.progress, during)
     }
 
     fn snapshot(&mut self, observers: &mut Observers) -> Result<Snapshot, BenchError> {

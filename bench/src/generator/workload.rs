@@ -276,10 +276,7 @@ fn transfer_tail() -> [u8; 64] {
 /// Mixes 64 bits with the finaliser of SplitMix64, which is a bijection.
 #[inline]
 pub fn mix(bits: u64) -> u64 {
-    let bits = bits.wrapping_add(0x9E37_79B9_7F4A_7C15);
-    let bits = (bits ^ (bits >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    let bits = (bits ^ (bits >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    bits ^ (bits >> 31)
+    foundation::split_mix::mix(bits)
 }
 
 #[cfg(test)]

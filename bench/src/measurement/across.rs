@@ -44,8 +44,10 @@ impl Across {
     /// chains, and `plain` to ordinary requests.
     pub(crate) fn new(
         per_thousand: u32,
-        (accepted, refused): (u64, u64),
-        (latency, plain): (Summary, &Summary),
+        accepted: u64,
+        refused: u64,
+        latency: Summary,
+        plain: &Summary,
         found: Atomicity,
     ) -> Self {
         let both = latency.count > 0 && plain.count > 0;

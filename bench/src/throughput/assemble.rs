@@ -272,8 +272,10 @@ fn across(options: &Options, measured: &Measured) -> Across {
     let tally = &measured.loaded.tally;
     Across::new(
         options.across,
-        (tally.chains_accepted, tally.chains_refused),
-        (Summary::of(&tally.chains), &Summary::of(&tally.e2e)),
+        tally.chains_accepted,
+        tally.chains_refused,
+        Summary::of(&tally.chains),
+        &Summary::of(&tally.e2e),
         measured.chains,
     )
 }

@@ -164,7 +164,7 @@ impl Report {
                 row(out, name, "too few samples")?;
                 continue;
             }
-            let times = known(ratio.map(|ratio| format!("{ratio:.1} times")));
+            let times = decimal(ratio, 1, " times");
             let (chains, plain) = (duration(chains), duration(plain));
             row(
                 out,
@@ -186,27 +186,15 @@ impl Report {
                 Some(node) => format!("{} (node {node})", process.role),
                 None => process.role.to_owned(),
             };
-            let each = known(
-                process
-                    .ns_per_transfer
-                    .map(|ns| format!("{ns:.0} ns per transfer")),
-            );
-            let busy = known(
-                process
-                    .busy_pct
-                    .map(|pct| format!("{pct:.0} % of a processor")),
-            );
+            let each = decimal(process.ns_per_transfer, 0, " ns per transfer");
+            let busy = decimal(process.busy_pct, 0, " % of a processor");
             let memory = known(process.resident_bytes.map(bytes));
             row(out, &name, format!("{each}, {busy}, {memory} resident"))?;
         }
         row(
             out,
             "all together",
-            known(
-                self.cpu
-                    .total_ns_per_transfer
-                    .map(|ns| format!("{ns:.0} ns per transfer")),
-            ),
+            decimal(self.cpu.total_ns_per_transfer, 0, " ns per transfer"),
         )
     }
 
@@ -216,7 +204,7 @@ impl Report {
         row(out, "mode", &durability.mode)?;
         let issued = known(durability.fsyncs_issued.map(grouped));
         let completed = known(durability.fsyncs.map(grouped));
-        let rate = known(durability.fsync_per_s.map(|rate| format!("{rate:.0}/s")));
+        let rate = decimal(durability.fsync_per_s, 0, "/s");
         row(
             out,
             "durable writes",
@@ -226,11 +214,7 @@ impl Report {
         row(
             out,
             "transfers each",
-            known(
-                durability
-                    .entries_per_fsync
-                    .map(|count| format!("{count:.1}")),
-            ),
+            decimal(durability.entries_per_fsync, 1, ""),
         )?;
         let flushes = known(durability.device_flushes_seen.map(grouped));
         let cache = match durability.volatile_cache {
@@ -313,12 +297,8 @@ impl Report {
             _ => row(out, "replicas", replicas)?,
         }
         let arrival = if generator.open_loop {
-            let late = known(generator.late_pct.map(|pct| format!("{pct:.2} % late")));
-            let held = known(
-                generator
-                    .held_pct
-                    .map(|pct| format!("{pct:.2} % held back")),
-            );
+            let late = decimal(generator.late_pct, 2, " % late");
+            let held = decimal(generator.held_pct, 2, " % held back");
             let dropped = known(
                 generator
                     .dropped
@@ -377,7 +357,7 @@ impl Report {
     }
 
     fn write_host(&self, out: &mut String) -> fmt::Result {
-        let load = |load: Option<f64>| known(load.map(|load| format!("{load:.2}")));
+        let load = |load: Option<f64>| decimal(load, 2, "");
         row(
             out,
             "load average",
@@ -387,11 +367,7 @@ impl Report {
                 load(self.env.loadavg_end)
             ),
         )?;
-        row(
-            out,
-            "steal",
-            known(self.cpu.steal_pct.map(|pct| format!("{pct:.2} %"))),
-        )?;
+        row(out, "steal", decimal(self.cpu.steal_pct, 2, " %"))?;
         let hiccup = &self.hiccup;
         let wakings = (self.run.duration_s * 1e3) as u64;
         let (p99, p999) = (
@@ -502,6 +478,11 @@ pub(crate) fn percentiles(
 
 fn known(value: Option<impl Display>) -> String {
     value.map_or_else(|| "unknown".to_owned(), |value| value.to_string())
+}
+
+/// Formats a number with this many decimal places and its unit, if it is known.
+fn decimal(value: Option<f64>, decimals: usize, unit: &str) -> String {
+    known(value.map(|value| format!("{value:.decimals$}{unit}")))
 }
 
 fn plural(count: u32, word: &str) -> String {

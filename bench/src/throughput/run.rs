@@ -6,6 +6,7 @@ use crate::basics::error::BenchError;
 use crate::basics::host;
 use crate::basics::options::Options;
 use crate::basics::progress::{Phase, Progress};
+use crate::basics::worker::check_cancelled;
 use crate::generator::load::Plan;
 use crate::generator::proof::{Case, prove_with};
 use crate::generator::setup::{Observers, Watch, await_memory, create_accounts, wait_for_leaders};
@@ -217,10 +218,7 @@ fn whole(
         if let Some(watcher) = watcher {
             // A backup that never stores the load would cost nothing, and flatter the rate.
             let (timeline, during) = (measured.loaded.timeline, Phase::Settle);
-            let check = || match progress.cancelled() {
-                true => Err(BenchError::Cancelled { during }),
-                false => watch(during),
-            };
+            let check = || check_cancelled(progress, during).and_then(|()| watch(during));
             let last_second = timeline.close.saturating_sub(1_000_000_000);
             watcher.await_moment(last_second, options.settle_limit, check)?;
             measured.backup = Some(watcher.ages(timeline.open..timeline.close));

@@ -135,10 +135,7 @@ impl BankWorkload {
         let is_local = operation == ENTRIES || !is_write(operation) && self.chance.permille(200);
         Request {
             number: (self.client as u64 + 1) << 32 | self.requests,
-            scope: Scope {
-                cluster: self.cluster,
-                group,
-            },
+            scope: Scope::new(self.cluster, group),
             operation,
             payload,
             consistency: if is_local {

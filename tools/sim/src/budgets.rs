@@ -47,7 +47,7 @@ impl World {
         for node in &mut self.nodes {
             let mut most = of_process(&self.plan, node.groups);
             let (cluster, number) = (node.cluster, node.number);
-            for replica in node.cores.iter().flat_map(|core| core.shard.replicas()) {
+            for replica in node.replicas() {
                 let group = replica.group.0;
                 let scope = Scope { cluster, group };
                 let bytes = replica.machine.bytes() as u64;

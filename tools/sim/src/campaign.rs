@@ -154,30 +154,17 @@ impl Campaign {
     /// Returns the configuration that this seed runs.
     #[must_use]
     pub fn of(&self, seed: u64) -> &Asked {
-        if seed >= stack::FIRST_STORE_SEED {
-            return &self.losing[(seed % self.losing.len() as u64) as usize];
-        }
-        if seed >= stack::FIRST_RULES_SEED {
-            return &self.ruled[(seed % self.ruled.len() as u64) as usize];
-        }
-        if seed >= stack::FIRST_HORIZON_SEED {
-            return &self.horizons[(seed % self.horizons.len() as u64) as usize];
-        }
-        if seed >= stack::FIRST_BACKUP_SEED {
-            return &self.backups[(seed % self.backups.len() as u64) as usize];
-        }
-        if seed >= stack::FIRST_SEED {
-            return &self.stack[(seed % self.stack.len() as u64) as usize];
-        }
-        let count = self.settled.len() as u64;
-        let place = usize::try_from(seed % count).expect("below a length");
-        let is_moving = seed / count % ROUNDS == ROUNDS - 1;
-        let worlds = if is_moving {
-            &self.moving
-        } else {
-            &self.settled
+        let round = seed / self.settled.len() as u64;
+        let worlds = match seed {
+            _ if seed >= stack::FIRST_STORE_SEED => &self.losing,
+            _ if seed >= stack::FIRST_RULES_SEED => &self.ruled,
+            _ if seed >= stack::FIRST_HORIZON_SEED => &self.horizons,
+            _ if seed >= stack::FIRST_BACKUP_SEED => &self.backups,
+            _ if seed >= stack::FIRST_SEED => &self.stack,
+            _ if round % ROUNDS == ROUNDS - 1 => &self.moving,
+            _ => &self.settled,
         };
-        &worlds[place]
+        &worlds[(seed % worlds.len() as u64) as usize]
     }
 }
 

@@ -22,6 +22,13 @@ pub use self::watched::{Flaw, Watched};
 use crate::build::Met;
 use crate::verdict::{Broken, Scope};
 
+/// The hashes of a command's reply, and of the state after it.
+#[derive(Clone, Copy)]
+struct Hashes {
+    reply: u64,
+    digest: u128,
+}
+
 /// One applied command.
 #[derive(Clone, Debug)]
 pub struct Applied {
@@ -123,11 +130,14 @@ impl Chronicle {
 
     fn note(
         &self,
-        (scope, node): (Scope, usize),
-        (client, level, command): (u128, u8, Command<'_>),
-        reply: u64,
-        digest: u128,
+        scope: Scope,
+        node: usize,
+        client: u128,
+        level: u8,
+        command: Command<'_>,
+        hashes: Hashes,
     ) {
+        let Hashes { reply, digest } = hashes;
         let inner = &mut *self.0.borrow_mut();
         let index = command.index.0;
         inner.applications += 1;

@@ -88,10 +88,7 @@ mod tests {
 
     #[test]
     fn a_timestamp_that_does_not_rise_is_seen_in_its_ledger() {
-        let scope = Scope {
-            cluster: 0,
-            group: 0,
-        };
+        let scope = Scope::new(0, 0);
         let mut clocks = Clocks::default();
         let mut create = |index: u64, ledger: u32, timestamp: u64, status: CreateTransferStatus| {
             let mut transfer = Transfer::new_zeroed();

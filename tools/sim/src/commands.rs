@@ -43,10 +43,7 @@ impl World {
         };
         let other = NodeId(1 + self.dice.below(members.len() as u64) as u32);
         let now = Time(self.nodes[leader].clock.local(self.now));
-        let scope = Scope {
-            cluster: self.nodes[node].cluster,
-            group,
-        };
+        let scope = Scope::new(self.nodes[node].cluster, group);
         if let Some(is_ordered) = self.reorder(kind, scope) {
             return is_ordered;
         }
@@ -88,11 +85,7 @@ impl World {
 
     /// Returns the node that leads a group, and that node's configuration of the group.
     pub(crate) fn leader_of(&self, scope: Scope) -> Option<(usize, Membership)> {
-        let mut members = self
-            .nodes
-            .iter()
-            .filter(|node| node.cluster == scope.cluster);
-        members.find_map(|node| {
+        self.nodes_of(scope.cluster).into_iter().find_map(|node| {
             let raft = &node.replica(scope)?.raft;
             (raft.role() == Role::Leader).then(|| (node.number, raft.membership().clone()))
         })

@@ -7,35 +7,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::faults::Kind;
+use crate::faults::{Kind, named_enum};
 
 /// The minimum time for which a fault counts as active.
 const ECHO_NS: u64 = 1_000_000_000;
 
-macro_rules! points {
-    ($($(#[$doc:meta])* $point:ident $name:literal,)*) => {
-        /// A coverage point: a rare event that runs should reach.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Point {
-            $($(#[$doc])* $point,)*
-        }
-
-        impl Point {
-            /// All coverage points.
-            pub const ALL: &[Self] = &[$(Self::$point,)*];
-
-            /// Returns the point's name in reports.
-            #[must_use]
-            pub const fn name(self) -> &'static str {
-                match self {
-                    $(Self::$point => $name,)*
-                }
-            }
-        }
-    };
-}
-
-points! {
+named_enum! {
+    /// A coverage point: a rare event that runs should reach.
+    Point;
     /// An election was won.
     Elected "elected",
     /// A leader stepped down.

@@ -99,9 +99,7 @@ impl World {
             self.scarred.insert(node);
         }
         self.judges.excuse(node);
-        if self.nodes[node].is_up() {
-            self.end(node, Ending::PowerLoss, "lost its power");
-        }
+        self.end(node, Ending::PowerLoss, "lost its power");
         true
     }
 
@@ -240,13 +238,16 @@ impl World {
     /// Ends the process and marks the node as permanently damaged, because its log reports the loss
     /// at every start. The durability check at the restart is skipped.
     pub(crate) fn strike(&mut self, node: usize, ending: Ending) {
-        self.suspects.insert(node);
+        self.expect_data_loss(node);
         self.scarred.insert(node);
+        self.end(node, ending, "was killed");
+    }
+
+    /// Counts the node as damaged, and lets the checkers accept that it lacks data at its next start.
+    pub(crate) fn expect_data_loss(&mut self, node: usize) {
+        self.suspects.insert(node);
         self.judges.excuse(node);
         self.sealed_judges.excuse(node);
-        if self.nodes[node].is_up() {
-            self.end(node, ending, "was killed");
-        }
     }
 
     /// Returns whether only the node's marks record that it lost data. A power failure would delete
@@ -270,9 +271,7 @@ impl World {
     /// Replaces a node's data without notifying the node: all its disks, the disk of one core, or
     /// only the archive files of one core.
     fn give(&mut self, node: usize, disks: Vec<Disk>) {
-        self.suspects.insert(node);
-        self.judges.excuse(node);
-        self.sealed_judges.excuse(node);
+        self.expect_data_loss(node);
         self.end(node, Ending::PowerLoss, "lost its disks");
         let (form, core) = (self.variant(3), self.variant(disks.len()));
         let machine = &mut self.nodes[node];
@@ -290,9 +289,7 @@ impl World {
     pub(crate) fn clear_suspects(&mut self) {
         for node in self.suspects.clone() {
             // A start finds a hole in the log again until a snapshot covers it.
-            let cores = self.nodes[node].cores.iter();
-            let has_hole =
-                (cores.flat_map(|core| core.shard.replicas())).any(|one| one.files.corrupt.0 > 0);
+            let has_hole = (self.nodes[node].replicas()).any(|one| one.files.corrupt.0 > 0);
             if !self.scarred.contains(&node)
                 && self.is_whole(node)
                 && !has_hole
@@ -330,9 +327,7 @@ impl World {
     /// Returns the configurations that may be in force in a cluster: those that replicas know, and
     /// those that were requested recently.
     pub(crate) fn configurations(&self, cluster: usize) -> impl Iterator<Item = &Membership> {
-        let nodes = self.nodes_of(cluster).into_iter();
-        let cores = nodes.flat_map(|node| &node.cores);
-        let known = cores.flat_map(|core| core.shard.replicas());
+        let known = self.nodes_of(cluster).into_iter().flat_map(Node::replicas);
         let granted = self.granted.iter();
         let granted = granted.filter(move |(scope, _)| scope.cluster == cluster);
         let granted = granted.flat_map(|(_, memberships)| memberships);
@@ -357,8 +352,8 @@ impl World {
     /// restored node does the latter if it crashes before it has recorded that its copy is current.
     pub(crate) fn damaged_of(&self, cluster: usize) -> Vec<NodeId> {
         let has_lost_votes = |node: &Node| {
-            let mut replicas = node.cores.iter().flat_map(|core| core.shard.replicas());
-            replicas.any(|replica| replica.raft.damage() == Damage::Votes)
+            node.replicas()
+                .any(|one| one.raft.damage() == Damage::Votes)
         };
         (self.nodes_of(cluster).into_iter())
             .filter(|node| self.suspects.contains(&node.number) || has_lost_votes(node))
@@ -370,12 +365,11 @@ impl World {
     /// data.
     pub(crate) fn is_whole(&self, node: usize) -> bool {
         let node = &self.nodes[node];
-        let replicas = node.cores.iter().flat_map(|core| core.shard.replicas());
         node.is_up()
             && !self.actions.returned.contains_key(&node.number)
             && !node.disks.iter().any(MemoryDisk::has_bad_reads)
             && node.cores.iter().all(|core| core.shard.remembers_all())
-            && replicas.into_iter().all(|replica| {
+            && node.replicas().all(|replica| {
                 replica.raft.damage() == Damage::None && !replica.raft.is_unconfirmed()
             })
     }

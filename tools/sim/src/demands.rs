@@ -12,7 +12,8 @@ use crate::coverage::Point;
 use crate::faults::Kind;
 use crate::history::Done;
 use crate::machine::Workload;
-use crate::verdict::Broken;
+use crate::node::Node;
+use crate::verdict::{Broken, Scope};
 use crate::world::World;
 
 /// The lowest seed in which clients of the ledger also use consistency options. Lower seeds keep
@@ -42,9 +43,7 @@ impl World {
             Some((Demand::Fresh(Freshness::WithinMs(age)), done)) => self.is_within(done, age),
             Some((Demand::Fresh(Freshness::Quorum), done)) => {
                 let scope = done.request.scope;
-                let nodes = self.nodes_of(scope.cluster).into_iter();
-                let mut replicas = nodes.filter_map(|node| node.replica(scope));
-                if replicas.all(|replica| replica.raft.role() != Role::Leader) {
+                if (self.replicas_of(scope)).all(|one| one.raft.role() != Role::Leader) {
                     self.coverage.reached(Point::ReadWithoutLeader, self.now);
                 }
                 Ok(())
@@ -81,16 +80,21 @@ impl World {
         }
     }
 
-    fn has_copies(&self, write: &Done, durability: Durability) -> Result<(), Broken> {
-        let (scope, index) = (write.request.scope, write.index);
-        // A node may have stopped, or lost its copy, while the reply travelled.
-        let holders = self.nodes_of(scope.cluster).into_iter().filter(|node| {
+    /// Returns the nodes that may have had an entry on their disks when its reply was sent. A node
+    /// may have stopped, or lost its copy, while the reply travelled.
+    pub(crate) fn holders_of(&self, scope: Scope, index: u64) -> impl Iterator<Item = &Node> {
+        let nodes = self.nodes_of(scope.cluster).into_iter();
+        nodes.filter(move |node| {
             let raft = node.replica(scope).map(|replica| &replica.raft);
             self.suspects.contains(&node.number)
                 || raft
                     .is_none_or(|raft| raft.durable().0 >= index || raft.damage() != Damage::None)
-        });
-        if durability.is_met_by(holders.map(|node| node.id.0)) {
+        })
+    }
+
+    fn has_copies(&self, write: &Done, durability: Durability) -> Result<(), Broken> {
+        let (scope, index) = (write.request.scope, write.index);
+        if durability.is_met_by(self.holders_of(scope, index).map(|node| node.id.0)) {
             return Ok(());
         }
         Err(Broken::Acknowledged {

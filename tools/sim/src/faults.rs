@@ -12,30 +12,34 @@ use crate::old_names::former;
 
 const MILLISECOND: u64 = 1_000_000;
 
-macro_rules! kinds {
-    ($($(#[$doc:meta])* $kind:ident $name:literal,)*) => {
-        /// A kind of fault.
+/// Declares an enum of which each variant has a name.
+macro_rules! named_enum {
+    ($(#[$enum_doc:meta])* $type:ident; $($(#[$doc:meta])* $variant:ident $name:literal,)*) => {
+        $(#[$enum_doc])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Kind {
-            $($(#[$doc])* $kind,)*
+        pub enum $type {
+            $($(#[$doc])* $variant,)*
         }
 
-        impl Kind {
-            /// All kinds of fault.
-            pub const ALL: &[Self] = &[$(Self::$kind,)*];
+        impl $type {
+            /// All variants.
+            pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
-            /// Returns the kind's name on the command line.
+            /// Returns the name that the command line and the reports use.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
-                    $(Self::$kind => $name,)*
+                    $(Self::$variant => $name,)*
                 }
             }
         }
     };
 }
+pub(crate) use named_enum;
 
-kinds! {
+named_enum! {
+    /// A kind of fault.
+    Kind;
     /// A process is killed. Its machine keeps running, so writes that were submitted to the disk
     /// complete.
     Crash "crash",

@@ -182,13 +182,7 @@ impl World {
             let pages = answers(node, self.now).then(|| node.cores.iter().map(page).collect());
             (node.number.to_string(), pages.ok_or_else(Silence::default))
         };
-        cluster::judge(
-            &self
-                .nodes_of(cluster)
-                .into_iter()
-                .map(ask)
-                .collect::<Vec<_>>(),
-        )
+        cluster::judge(&Vec::from_iter(self.nodes_of(cluster).into_iter().map(ask)))
     }
 
     /// Checks that no group exceeds the level with which it was founded, and that the state
@@ -200,11 +194,10 @@ impl World {
             // A successor has the level of its backup, which may be from before the founding had ended.
             let is_due = healthy_since.is_some_and(|since| self.now - since >= LEVEL_NS)
                 && node.cluster_number == crate::node::cluster_id(node.cluster);
-            for replica in node.cores.iter().flat_map(|core| core.shard.replicas()) {
+            for replica in node.replicas() {
                 // A replica that lags, or has not joined its group, may lack the entry with the level.
                 let (cluster, group) = (node.cluster, replica.group.0);
-                let peers = self.nodes.iter().filter(|peer| peer.cluster == cluster);
-                let peers = peers.filter_map(|peer| peer.replica(Scope { cluster, group }));
+                let peers = self.replicas_of(Scope { cluster, group });
                 let newest = peers.map(|peer| peer.applied.0).max().unwrap_or(0);
                 let has_state = replica.applied.0 >= newest.max(1) && !replica.is_void;
                 let has_levels = replica.machine.machine().kept().is_some() && has_state;

@@ -132,12 +132,10 @@ impl World {
         }
         let pairs = self.all_of(node);
         let odds = self.dice.magnitude(20, 2_000);
-        for (from, to) in &pairs {
-            self.network.change(*from, *to, |link| match kind {
-                Kind::Flip => link.flip_one_in = odds,
-                _ => link.tear_one_in = odds,
-            });
-        }
+        self.change_links(&pairs, |link| match kind {
+            Kind::Flip => link.flip_one_in = odds,
+            _ => link.tear_one_in = odds,
+        });
         for member in self.nodes[node].members.clone() {
             self.nodes[member].may_misread |= kind == Kind::Flip;
         }
@@ -332,12 +330,7 @@ impl World {
 
     /// Returns a random other node of the same cluster.
     pub(crate) fn peer_of(&mut self, node: usize) -> Machine {
-        let others: Vec<Machine> = self.nodes[node]
-            .members
-            .iter()
-            .copied()
-            .filter(|other| *other != node)
-            .collect();
+        let others = self.peers_of(node);
         if others.is_empty() {
             node
         } else {
@@ -347,15 +340,14 @@ impl World {
 
     /// Returns the directed links between a node and all other nodes and clients of its cluster.
     pub(crate) fn all_of(&self, node: usize) -> Vec<(Machine, Machine)> {
-        let others = self.nodes[node]
-            .members
-            .iter()
-            .copied()
-            .chain(self.clients_of(node));
-        others
-            .filter(|other| *other != node)
-            .flat_map(|other| [(node, other), (other, node)])
-            .collect()
+        let others = self.peers_of(node).into_iter().chain(self.clients_of(node));
+        both_ways(node, others)
+    }
+
+    /// Returns the other nodes of the same cluster.
+    fn peers_of(&self, node: usize) -> Vec<Machine> {
+        let members = self.nodes[node].members.iter().copied();
+        members.filter(|other| *other != node).collect()
     }
 
     pub(crate) fn clients_of(&self, node: usize) -> impl Iterator<Item = Machine> + use<> {
@@ -368,14 +360,10 @@ impl World {
         let members = self.nodes[node].members.clone();
         match kind {
             Kind::OneWay => vec![(node, self.peer_of(node))],
-            Kind::Bridge => {
-                let other = self.peer_of(node);
-                vec![(node, other), (other, node)]
-            }
+            Kind::Bridge => both_ways(node, [self.peer_of(node)]),
             Kind::Mute => {
-                let others = members.into_iter().filter(|other| *other != node);
                 let mut pairs: Vec<(Machine, Machine)> = Vec::new();
-                for other in others {
+                for other in self.peers_of(node) {
                     pairs.push((node, other));
                     if self.dice.permille(500) {
                         pairs.push((other, node));
@@ -384,24 +372,21 @@ impl World {
                 pairs
             }
             Kind::Isolate if self.dice.permille(500) => self.all_of(node),
-            Kind::Isolate => {
-                let others = members.into_iter().filter(|other| *other != node);
-                others
-                    .flat_map(|other| [(node, other), (other, node)])
-                    .collect()
-            }
+            Kind::Isolate => both_ways(node, self.peers_of(node)),
             _ => {
                 let everybody: Vec<Machine> =
                     members.into_iter().chain(self.clients_of(node)).collect();
                 let (left, right): (Vec<Machine>, Vec<Machine>) =
                     everybody.into_iter().partition(|_| self.dice.permille(500));
-                let across = left
-                    .iter()
-                    .flat_map(|one| right.iter().map(move |other| (*one, *other)));
-                across
-                    .flat_map(|(one, other)| [(one, other), (other, one)])
-                    .collect()
+                let across = |one| both_ways(one, right.iter().copied());
+                left.into_iter().flat_map(across).collect()
             }
         }
     }
+}
+
+/// Returns the directed links from a machine to each of `others`, and back.
+fn both_ways(one: Machine, others: impl IntoIterator<Item = Machine>) -> Vec<(Machine, Machine)> {
+    let links = |other| [(one, other), (other, one)];
+    others.into_iter().flat_map(links).collect()
 }

@@ -50,27 +50,14 @@ pub fn lines(history: &History) -> String {
         } else {
             "ok"
         };
-        let times = (done.asked_at, done.answered_at);
-        pair(
-            &mut all,
-            &done.request,
-            done.client,
-            times,
-            kind,
-            Some(&done.reply),
-        );
+        let (request, reply) = (&done.request, Some(&done.reply[..]));
+        let times = [done.asked_at, done.answered_at];
+        pair(&mut all, request, done.client, times, kind, reply);
     }
     for (outcomes, kind) in [(&history.refused, "fail"), (&history.unknown, "info")] {
         for given_up in outcomes.iter().filter(|one| !one.request.is_repeat) {
-            let times = (given_up.asked_at, given_up.at);
-            pair(
-                &mut all,
-                &given_up.request,
-                given_up.client,
-                times,
-                kind,
-                None,
-            );
+            let (request, times) = (&given_up.request, [given_up.asked_at, given_up.at]);
+            pair(&mut all, request, given_up.client, times, kind, None);
         }
     }
     all.sort_by_key(|line| (line.time, line.is_call));
@@ -102,10 +89,11 @@ fn pair(
     all: &mut Vec<Line>,
     request: &Request,
     client: usize,
-    (called, returned): (u64, u64),
+    times: [u64; 2],
     kind: &'static str,
     reply: Option<&[u8]>,
 ) {
+    let [called, returned] = times;
     for (time, kind, reply) in [(called, "invoke", None), (returned, kind, reply)] {
         let (f, key, value) = words(request, reply);
         all.push(Line {

@@ -77,10 +77,7 @@ impl Judges {
         for replica in replicas {
             let group = replica.group.0;
             if let Some(kept) = self.kept.get(&(judged.node, group)) {
-                let scope = Scope {
-                    cluster: judged.cluster,
-                    group,
-                };
+                let scope = Scope::new(judged.cluster, group);
                 let raft = &replica.raft;
                 // Permanent damage is found again at every start. The leader resends the lost
                 // entries.
@@ -164,10 +161,7 @@ impl Judges {
             let group = replica.group.0;
             let seen = *self.seen_of(judged.node, group);
             if let Some(what) = seen.first_other(&Seen::of(replica)) {
-                let scope = Scope {
-                    cluster: judged.cluster,
-                    group,
-                };
+                let scope = Scope::new(judged.cluster, group);
                 let node = judged.node;
                 return Err(Broken::Unnoticed { scope, node, what });
             }
@@ -195,10 +189,7 @@ impl Judges {
                 continue;
             }
             let was = std::mem::replace(was, is);
-            let scope = Scope {
-                cluster: judged.cluster,
-                group,
-            };
+            let scope = Scope::new(judged.cluster, group);
             regress(scope, judged.node, was, is)?;
             cover(raft, was, is, now, coverage);
             let kept = self.kept.entry((judged.node, group)).or_default();

@@ -3,6 +3,7 @@
 //! A slow link loses no data. Everything that was delayed arrives.
 
 use crate::faults::{Kind, Undo};
+use crate::network::{Link, Machine};
 use crate::world::World;
 
 const MILLISECOND: u64 = 1_000_000;
@@ -23,18 +24,13 @@ impl World {
             Kind::Narrow => {
                 let bytes = self.dice.magnitude(NARROW_BYTES, 64 * NARROW_BYTES);
                 let pairs = self.all_of(node);
-                for (from, to) in &pairs {
-                    self.network
-                        .change(*from, *to, |link| link.bytes_per_second = bytes);
-                }
+                self.change_links(&pairs, |link| link.bytes_per_second = bytes);
                 self.later(lasts, Undo::Widen(pairs));
             }
             _ => {
                 let clog = self.dice.magnitude(MILLISECOND, 400 * MILLISECOND);
                 let pairs = self.all_of(node);
-                for (from, to) in &pairs {
-                    self.network.change(*from, *to, |link| link.clog_ns = clog);
-                }
+                self.change_links(&pairs, |link| link.clog_ns = clog);
                 self.later(lasts, Undo::Unclog(pairs));
             }
         }
@@ -43,28 +39,20 @@ impl World {
     /// Applies a scheduled change to the delay, bandwidth or error rate of links.
     pub(crate) fn hurry(&mut self, undo: Undo) {
         match undo {
-            Undo::Unclog(pairs) => {
-                for (from, to) in pairs {
-                    self.network.change(from, to, |link| link.clog_ns = 0);
-                }
-            }
-            Undo::Calm(pairs) => {
-                for (from, to) in pairs {
-                    self.network.change(from, to, |link| {
-                        (link.flip_one_in, link.tear_one_in) = (0, 0)
-                    });
-                }
-            }
-            Undo::Clog((from, to), clog) => {
-                self.network.change(from, to, |link| link.clog_ns = clog);
-            }
-            Undo::Widen(pairs) => {
-                for (from, to) in pairs {
-                    self.network
-                        .change(from, to, |link| link.bytes_per_second = 0);
-                }
-            }
+            Undo::Unclog(pairs) => self.change_links(&pairs, |link| link.clog_ns = 0),
+            Undo::Calm(pairs) => self.change_links(&pairs, |link| {
+                (link.flip_one_in, link.tear_one_in) = (0, 0);
+            }),
+            Undo::Clog(pair, clog) => self.change_links(&[pair], |link| link.clog_ns = clog),
+            Undo::Widen(pairs) => self.change_links(&pairs, |link| link.bytes_per_second = 0),
             _ => {}
+        }
+    }
+
+    /// Applies one change to each of these directed links.
+    pub(crate) fn change_links(&self, pairs: &[(Machine, Machine)], change: impl Fn(&mut Link)) {
+        for (from, to) in pairs {
+            self.network.change(*from, *to, &change);
         }
     }
 

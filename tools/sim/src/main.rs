@@ -77,10 +77,9 @@ fn main() -> ExitCode {
         Ok(campaign) => campaign,
         Err(error) => return usage(&full(&error)),
     };
+    let of_seed = |seed| campaign.as_ref().map_or(&asked, |all| all.of(seed));
     if let Some(seed) = arguments.target {
-        let asked = campaign
-            .as_ref()
-            .map_or(&asked, |campaign| campaign.of(seed));
+        let asked = of_seed(seed);
         // The shrunk run is not one of the campaign's worlds, so its replay command must name all
         // settings.
         let arguments = Arguments {
@@ -102,10 +101,7 @@ fn main() -> ExitCode {
     let mut report = Report::new(command, &asked.faults);
     let mut speeds = Vec::new();
     for seed in seeds {
-        let asked = campaign
-            .as_ref()
-            .map_or(&asked, |campaign| campaign.of(seed));
-        let (outcome, speed) = run_seed(seed, asked, &mut report);
+        let (outcome, speed) = run_seed(seed, of_seed(seed), &mut report);
         speeds.push(speed);
         if let Some(broken) = &outcome.broken {
             progress.println(format!("seed {seed}: {broken}"));

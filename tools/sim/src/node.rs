@@ -253,10 +253,7 @@ impl Node {
             seed: plan.seed ^ incarnation << 8 ^ u64::from(core),
         };
         let machine = |group: raft::ids::GroupId| {
-            let scope = Scope {
-                cluster: self.cluster,
-                group: group.0,
-            };
+            let scope = Scope::new(self.cluster, group.0);
             let program = (plan.model(), Build::new(self.is_older));
             Watched::new(program, chronicle, scope, self.number, self.flaw).for_seed(plan.seed)
         };

@@ -95,7 +95,7 @@ impl ObjectWorkload {
             Consistency::Linearizable
         };
         let of = u64::from(self.workload == Workload::Register) * objects::REGISTER;
-        self.request(group, objects::READ, (key, 0, of), consistency)
+        self.request(group, objects::READ, key, 0, of, consistency)
     }
 
     fn write(&mut self, group: u64) -> Request {
@@ -109,19 +109,15 @@ impl ObjectWorkload {
                 _ => (objects::WRITE, 0),
             },
         };
-        self.request(
-            group,
-            operation,
-            (key, value, from),
-            Consistency::Linearizable,
-        )
+        let consistency = Consistency::Linearizable;
+        self.request(group, operation, key, value, from, consistency)
     }
 
     /// Returns an earlier write with its original id, to test idempotency.
     fn again(&mut self) -> Request {
         let place = self.chance.place(self.written.len());
         let (group, operation, payload) = self.written[place].clone();
-        let mut request = self.request(group, operation, (0, 0, 0), Consistency::Linearizable);
+        let mut request = self.request(group, operation, 0, 0, 0, Consistency::Linearizable);
         request.payload = payload;
         request.is_repeat = true;
         request
@@ -131,7 +127,9 @@ impl ObjectWorkload {
         &mut self,
         group: u64,
         operation: u8,
-        (key, value, from): (u64, u64, u64),
+        key: u64,
+        value: u64,
+        from: u64,
         consistency: Consistency,
     ) -> Request {
         self.requests += 1;
@@ -144,10 +142,7 @@ impl ObjectWorkload {
         };
         Request {
             number,
-            scope: Scope {
-                cluster: self.cluster,
-                group,
-            },
+            scope: Scope::new(self.cluster, group),
             operation,
             payload: Bytes::copy_from_slice(&wish.encode()),
             consistency,

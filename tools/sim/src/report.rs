@@ -1,5 +1,6 @@
 //! Formats the results of runs as text or JSON.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use serde_json::{Value, json};
@@ -56,7 +57,7 @@ pub struct Sums {
     /// The longest recovery, in nanoseconds.
     pub recovered_ns_max: u64,
     /// The number of injected faults, by kind.
-    pub faults: std::collections::BTreeMap<&'static str, u64>,
+    pub faults: BTreeMap<&'static str, u64>,
 }
 
 impl Report {
@@ -149,7 +150,7 @@ impl Report {
                 format!("{} ms at most", self.sums.recovered_ns_max / 1_000_000),
             ),
             ("faults", self.faults()),
-            ("rare", self.rare()),
+            ("rare", count_list(&self.coverage.counts())),
             ("pairs", self.pairs(lists_pairs)),
         ];
         for (name, value) in rows {
@@ -178,21 +179,7 @@ impl Report {
         if faults.is_empty() {
             return "none".to_owned();
         }
-        let words: Vec<String> = faults
-            .iter()
-            .map(|(kind, count)| format!("{kind} {count}"))
-            .collect();
-        words.join(", ")
-    }
-
-    /// Formats how often each coverage point was reached.
-    fn rare(&self) -> String {
-        let counts = self.coverage.counts();
-        let words: Vec<String> = counts
-            .iter()
-            .map(|(point, count)| format!("{point} {count}"))
-            .collect();
-        words.join(", ")
+        count_list(faults)
     }
 
     /// Formats the number of pairs of a coverage point and a fault that never occurred together,
@@ -243,6 +230,12 @@ impl Report {
         crate::old_names::repeat_fields(&mut document);
         format!("{document:#}\n")
     }
+}
+
+/// Formats names with their counts.
+fn count_list(counts: &BTreeMap<&str, u64>) -> String {
+    let words = counts.iter().map(|(name, count)| format!("{name} {count}"));
+    Vec::from_iter(words).join(", ")
 }
 
 /// Returns the commit of the checkout, or "unknown".

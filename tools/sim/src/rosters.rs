@@ -94,8 +94,7 @@ impl World {
 
     /// Returns a spare node of the cluster that has never been in a target.
     fn newcomer(&mut self, cluster: usize) -> Option<usize> {
-        let nodes = self.nodes.iter();
-        let nodes = nodes.filter(|node| node.cluster == cluster);
+        let nodes = self.nodes_of(cluster).into_iter();
         let mut spare = nodes.filter(|node| node.id.0 as usize > node.founders);
         let left = &self.rosters.left;
         let is_spent = |id: &NodeId| {
@@ -134,10 +133,7 @@ impl World {
         let roster = self.roster(scope);
         let none = BTreeSet::new();
         let left = self.rosters.left.get(&scope).unwrap_or(&none);
-        let members = self
-            .nodes
-            .iter()
-            .filter(|node| node.cluster == scope.cluster);
+        let members = self.nodes_of(scope.cluster).into_iter();
         let others: Vec<(usize, NodeId)> = members
             .filter(|node| !roster.contains(&node.id) && !left.contains(&node.id))
             .map(|node| (node.number, node.id))

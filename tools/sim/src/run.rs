@@ -113,8 +113,13 @@ pub struct Numbers {
 #[must_use]
 pub fn run(seed: u64, asked: &Asked) -> Outcome {
     planted::plant(&asked.planted);
-    let mut run = Run::default();
-    let ended = catch_unwind(AssertUnwindSafe(|| run.live(seed, asked)));
+    // The world is kept outside the closure, so that it can be inspected after a failure or a panic.
+    let (mut world, mut recovered_ns) = (None::<World>, 0);
+    let ended = catch_unwind(AssertUnwindSafe(|| {
+        let world = world.insert(World::new(Plan::draw(seed, asked.clone()))?);
+        survey::survey(world)?;
+        live(world, &mut recovered_ns)
+    }));
     planted::plant(&Planted::default());
     let broken = match ended {
         Ok(ended) => ended.err(),
@@ -124,7 +129,7 @@ pub fn run(seed: u64, asked: &Asked) -> Outcome {
             Some(Broken::Panicked(text.unwrap_or_default()))
         }
     };
-    let world = run.world.as_ref();
+    let world = world.as_ref();
     let scope = broken.as_ref().and_then(Broken::scope);
     Outcome {
         seed,
@@ -138,27 +143,9 @@ pub fn run(seed: u64, asked: &Asked) -> Outcome {
             .filter(|_| asked.keeps_history)
             .map(|world| jsonl::lines(&world.history)),
         numbers: Numbers {
-            recovered_ns: run.recovered_ns,
+            recovered_ns,
             ..world.map_or_else(Numbers::default, numbers)
         },
-    }
-}
-
-/// A run in progress. It keeps the world, so that the world can be inspected after a failure or a
-/// panic.
-#[derive(Default)]
-struct Run {
-    world: Option<World>,
-    recovered_ns: u64,
-}
-
-impl Run {
-    fn live(&mut self, seed: u64, asked: &Asked) -> Result<(), Broken> {
-        let world = self
-            .world
-            .insert(World::new(Plan::draw(seed, asked.clone()))?);
-        survey::survey(world)?;
-        live(world, &mut self.recovered_ns)
     }
 }
 
@@ -191,10 +178,7 @@ pub(crate) fn live(world: &mut World, recovered_ns: &mut u64) -> Result<(), Brok
     }
     for node in &world.nodes {
         for group in 0..node.groups {
-            let scope = Scope {
-                cluster: node.cluster,
-                group,
-            };
+            let scope = Scope::new(node.cluster, group);
             let members = world.members_of(scope);
             if members.is_some_and(|members| !members.contains(&node.id)) {
                 continue;
@@ -268,11 +252,7 @@ fn recover(world: &mut World, healed_at: u64) -> Result<u64, Broken> {
         let waited = world.now() - healed_at;
         if waited > bound_ns(world) && !open.is_empty() {
             let is_led = |scope: &&Scope| {
-                let replicas = world
-                    .nodes
-                    .iter()
-                    .filter(|node| node.cluster == scope.cluster);
-                let mut replicas = replicas.filter_map(|node| node.replica(**scope));
+                let mut replicas = world.replicas_of(**scope);
                 replicas.any(|replica| replica.raft.role() == Role::Leader)
             };
             // A client sends one request at a time, so a group that does not answer it also keeps
@@ -337,10 +317,7 @@ fn unequal(world: &World) -> Option<Broken> {
     let mut members: BTreeMap<Scope, Option<Vec<NodeId>>> = BTreeMap::new();
     for node in &world.nodes {
         for group in 0..node.groups {
-            let scope = Scope {
-                cluster: node.cluster,
-                group,
-            };
+            let scope = Scope::new(node.cluster, group);
             let members = members
                 .entry(scope)
                 .or_insert_with(|| world.members_of(scope));

@@ -16,11 +16,7 @@ impl World {
             return false;
         }
         let cluster = self.nodes[node].cluster;
-        let members: Vec<usize> = self
-            .nodes_of(cluster)
-            .iter()
-            .map(|one| one.number)
-            .collect();
+        let members = self.nodes[node].members.clone();
         let is_well = |world: &Self, member: &usize| {
             world.nodes[*member].is_up()
                 && world.is_whole(*member)

@@ -56,10 +56,7 @@ impl SealedJudges {
     /// Returns the first violation.
     pub fn look(&mut self, node: &Node, chronicle: &Chronicle) -> Result<(), Broken> {
         for group in 0..node.groups {
-            let scope = Scope {
-                cluster: node.cluster,
-                group,
-            };
+            let scope = Scope::new(node.cluster, group);
             let Some(sealed) = node
                 .shard_of(group)
                 .and_then(|shard| shard.sealed_of(GroupId(group)))
@@ -203,10 +200,7 @@ pub fn within_reach(nodes: &[&Node], lastingly: bool) -> Result<(), Broken> {
         return Ok(());
     };
     for group in 0..first.groups {
-        let scope = Scope {
-            cluster: first.cluster,
-            group,
-        };
+        let scope = Scope::new(first.cluster, group);
         let applied = nodes
             .iter()
             .filter_map(|node| node.replica(scope))

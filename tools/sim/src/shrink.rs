@@ -62,13 +62,15 @@ pub fn shrink(seed: u64, asked: &Asked) -> Option<Shrunk> {
 }
 
 impl Shrinker {
-    /// Runs a candidate, and adopts it if it fails with the same kind of violation. Returns whether
-    /// it did.
-    fn takes(&mut self, candidate: Asked) -> bool {
+    /// Runs the best configuration with one change, and adopts the change if the run fails with the
+    /// same kind of violation. Returns whether it did.
+    fn takes(&mut self, change: impl FnOnce(&mut Asked)) -> bool {
         if self.runs >= RUNS_MAX {
             return false;
         }
         self.runs += 1;
+        let mut candidate = self.best.clone();
+        change(&mut candidate);
         let outcome = run::run(self.seed, &candidate);
         let is_same = match (&outcome.broken, &self.outcome.broken) {
             (Some(now), Some(before)) => discriminant(now) == discriminant(before),
@@ -83,11 +85,7 @@ impl Shrinker {
 
     fn fewer_faults(&mut self, struck: u64) {
         let all: Vec<u64> = (0..struck).collect();
-        let none = Asked {
-            only_faults: Some(Vec::new()),
-            ..self.best.clone()
-        };
-        if !self.takes(none) {
+        if !self.takes(|it| it.only_faults = Some(Vec::new())) {
             self.fewer_faults_among(all);
         }
     }
@@ -100,11 +98,7 @@ impl Shrinker {
             for from in (0..left.len()).step_by(size) {
                 let mut without = left.clone();
                 without.drain(from..(from + size).min(left.len()));
-                let candidate = Asked {
-                    only_faults: Some(without.clone()),
-                    ..self.best.clone()
-                };
-                if self.takes(candidate) {
+                if self.takes(|it| it.only_faults = Some(without.clone())) {
                     found = Some(without);
                     break;
                 }
@@ -125,10 +119,7 @@ impl Shrinker {
         let clusters = self.best.topology.clusters.clone();
         if is_one_site(&self.best) && clusters[0].sites.len() > 3 {
             let topology = Topology::one_site("three", 3, clusters[0].groups);
-            self.takes(Asked {
-                topology,
-                ..self.best.clone()
-            });
+            self.takes(|it| it.topology = topology);
         }
         loop {
             let mut candidate = self.best.clone();
@@ -136,31 +127,18 @@ impl Shrinker {
                 cluster.groups = cluster.groups.div_ceil(2);
             }
             if candidate.topology.clusters[0].groups == self.best.topology.clusters[0].groups
-                || !self.takes(candidate)
+                || !self.takes(|it| *it = candidate)
             {
                 break;
             }
         }
-        self.takes(Asked {
-            cores: Some(1),
-            ..self.best.clone()
-        });
+        self.takes(|it| it.cores = Some(1));
         let mut clients = 4;
-        while clients > 0
-            && self.takes(Asked {
-                clients: Some(clients),
-                ..self.best.clone()
-            })
-        {
+        while clients > 0 && self.takes(|it| it.clients = Some(clients)) {
             clients /= 2;
         }
         let mut requests = self.outcome.numbers.answered.max(1);
-        while requests > 0
-            && self.takes(Asked {
-                requests_max: Some(requests),
-                ..self.best.clone()
-            })
-        {
+        while requests > 0 && self.takes(|it| it.requests_max = Some(requests)) {
             requests /= 2;
         }
     }
@@ -169,19 +147,10 @@ impl Shrinker {
     fn less_time(&mut self) {
         let failed_at = self.outcome.numbers.simulated_ns;
         if failed_at < self.best.faulty_ns {
-            let faulty_ns = failed_at + 1_000_000;
-            self.takes(Asked {
-                faulty_ns,
-                ..self.best.clone()
-            });
+            self.takes(|it| it.faulty_ns = failed_at + 1_000_000);
         }
         let mut shorter = self.best.faulty_ns / 2;
-        while shorter > 1_000_000_000
-            && self.takes(Asked {
-                faulty_ns: shorter,
-                ..self.best.clone()
-            })
-        {
+        while shorter > 1_000_000_000 && self.takes(|it| it.faulty_ns = shorter) {
             shorter /= 2;
         }
     }

@@ -21,10 +21,7 @@ use crate::world::World;
 const MILLISECOND: u64 = 1_000_000;
 const SECOND: u64 = 1_000 * MILLISECOND;
 /// The only group of a study with one cluster.
-const GROUP: Scope = Scope {
-    cluster: 0,
-    group: 0,
-};
+const GROUP: Scope = Scope::new(0, 0);
 
 /// The studies that the command line offers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -91,9 +88,11 @@ fn three_sites() -> Topology {
 /// Runs `study` in a world without faults, whose nodes have the product's default election timeout.
 /// Each cluster has this many clients, which together send `rate` requests a second.
 fn in_quiet_world<T>(
-    (seed, planted): (u64, Planted),
+    seed: u64,
+    planted: Planted,
     topology: Topology,
-    (clients, rate): (usize, u64),
+    clients: usize,
+    rate: u64,
     study: impl FnOnce(&mut World) -> Result<T, Broken>,
 ) -> Result<T, Broken> {
     let asked = Asked {

@@ -14,6 +14,12 @@ pub struct Scope {
     pub group: u64,
 }
 
+impl Scope {
+    pub(crate) const fn new(cluster: usize, group: u64) -> Self {
+        Self { cluster, group }
+    }
+}
+
 impl fmt::Display for Scope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "group {} of cluster {}", self.group, self.cluster)

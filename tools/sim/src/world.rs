@@ -17,7 +17,7 @@ use wal::device::memory::{Fault, MemoryDisk};
 
 use crate::actions::{self, Actions};
 use crate::chance::Chance;
-use crate::chronicle::{Chronicle, Flaw};
+use crate::chronicle::{Chronicle, Flaw, Watched};
 use crate::client::{Client, ClientSetup};
 use crate::clock::NodeClock;
 use crate::counted::Counted;
@@ -318,11 +318,7 @@ impl World {
         let plan = &self.plan;
         let topology = &plan.asked.topology;
         for (number, cluster) in topology.clusters.iter().enumerate() {
-            let members = self
-                .nodes
-                .iter()
-                .find(|node| node.cluster == number)
-                .map(|node| node.members.clone());
+            let members = self.nodes_of(number)[0].members.clone();
             for nth in 0..plan.clients {
                 let client = self.clients.len();
                 sites.push(cluster.sites[nth % cluster.sites.len()]);
@@ -331,7 +327,7 @@ impl World {
                     cluster_id: node::cluster_id(number),
                     place: self.nodes.len() * usize::from(plan.cores) + client,
                     machine: self.nodes.len() + client,
-                    nodes: members.clone().expect("a cluster has nodes"),
+                    nodes: members.clone(),
                     cores: plan.cores,
                     think_ns: plan.think_ns,
                     slack_ns: 4 * topology.widest_ns(cluster),
@@ -555,8 +551,7 @@ impl World {
             let open = core.shard.replicas().iter().find(is_open);
             sometimes!(self.coverage, open.is_some() => OpenTail, self.now);
         }
-        let cores = self.nodes[number].cores.iter();
-        let replicas = cores.flat_map(|core| core.shard.replicas());
+        let replicas = self.nodes[number].replicas();
         let is_scarred = self.scarred.contains(&number) || self.suspects.contains(&number);
         self.judges.restarted(judged, replicas, is_scarred)?;
         if !is_scarred {
@@ -703,6 +698,13 @@ impl World {
         nodes.filter(|node| node.cluster == cluster).collect()
     }
 
+    /// Returns the replicas of a group on the nodes that are running.
+    pub(crate) fn replicas_of(&self, scope: Scope) -> impl Iterator<Item = &Replica<Watched>> {
+        let nodes = self.nodes.iter();
+        let own = nodes.filter(move |node| node.cluster == scope.cluster);
+        own.filter_map(move |node| node.replica(scope))
+    }
+
     /// Checks at the end of a run that the history is unchanged, complete, and readable from the
     /// object store.
     ///
@@ -748,10 +750,8 @@ impl World {
             sometimes!(coverage, is.from_files > was.from_files => ToldFromFiles, now);
             sometimes!(coverage, is.from_store > was.from_store => ToldFromStore, now);
         }
-        let object_stores = self
-            .nodes
-            .iter()
-            .filter_map(|node| node.object_store.as_ref());
+        let nodes = self.nodes.iter();
+        let object_stores = nodes.filter_map(|node| node.object_store.as_ref());
         let joined = object_stores.map(SimObjectStore::joined).sum();
         sometimes!(coverage, joined > self.joined => StoreJoined, now);
         self.joined = joined;
@@ -803,10 +803,7 @@ impl World {
     /// Returns a description of each replica of a group.
     #[must_use]
     pub fn describe(&self, scope: Scope) -> Vec<String> {
-        let members = self
-            .nodes
-            .iter()
-            .filter(|node| node.cluster == scope.cluster);
+        let members = self.nodes_of(scope.cluster).into_iter();
         let line = |node: &Node| {
             let Some(replica) = node.replica(scope) else {
                 return format!("node {:<3} down", node.number);
@@ -877,10 +874,7 @@ impl World {
                     let is_small = replica.window.bytes() as u64 <= most;
                     let bytes = if is_small { 0 } else { hoard(replica) };
                     if bytes > most {
-                        let scope = Scope {
-                            cluster: node.cluster,
-                            group: replica.group.0,
-                        };
+                        let scope = Scope::new(node.cluster, replica.group.0);
                         return Err(Broken::Hoards {
                             scope,
                             node: node.number,
@@ -932,14 +926,16 @@ fn disk(plan: &Plan, chance: &mut Chance, node: usize, core: u16) -> MemoryDisk 
 impl Node {
     /// Returns the node's replica of a group, if its process is running.
     #[must_use]
-    pub fn replica(
-        &self,
-        scope: Scope,
-    ) -> Option<&shard::replica::Replica<crate::chronicle::Watched>> {
+    pub fn replica(&self, scope: Scope) -> Option<&Replica<Watched>> {
         let replicas = self.shard_of(scope.group)?.replicas();
         replicas
             .iter()
             .find(|replica| replica.group.0 == scope.group)
+    }
+
+    /// Returns the replicas of all cores. There are none while the node is down.
+    pub(crate) fn replicas(&self) -> impl Iterator<Item = &Replica<Watched>> {
+        self.cores.iter().flat_map(|core| core.shard.replicas())
     }
 
     /// Reports some of the next writes as durable although they are lost.

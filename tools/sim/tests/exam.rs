@@ -4,13 +4,11 @@ use std::sync::Mutex;
 use std::thread;
 
 use sim::exam::{candidates, sit};
-use sim::faults::Kind;
-use sim::plan::{Asked, Mutant, Planted};
+use sim::plan::Mutant;
 use sim::run;
-use sim::topology::Topology;
 use sim::verdict::Broken;
 
-use crate::seeds::asked;
+use crate::seeds::storm;
 
 /// The number of seeds of each fault profile that are tried after the known ones.
 const OTHERS: u64 = 40;
@@ -52,18 +50,9 @@ fn everything_bad_that_is_planted_is_caught() {
 /// of its reuse are both in flight. That needs stalled disks, which the exam's worlds seldom have.
 #[test]
 fn a_file_of_the_log_that_is_used_again_too_early_is_a_false_alarm() {
-    let mut asked = asked(3, 12);
-    asked.topology = Topology::one_site("three", 3, 2);
-    asked.faults = vec![Kind::Power, Kind::Blackout, Kind::StallDisk, Kind::SlowDisk];
-    (asked.cores, asked.rate) = (Some(1), Some(400));
-    (asked.all_on, asked.is_storm) = (true, true);
-    let planted = Asked {
-        planted: Planted {
-            mutant: Some(Mutant::Log(wal::mutants::Mutant::RetiredTooEarly)),
-            ..Planted::default()
-        },
-        ..asked.clone()
-    };
+    let asked = storm();
+    let mut planted = storm();
+    planted.planted.mutant = Some(Mutant::Log(wal::mutants::Mutant::RetiredTooEarly));
     let alarms = |seed: &u64| {
         let broken = run::run(*seed, &planted).broken;
         matches!(broken, Some(Broken::FalseAlarm { .. }))

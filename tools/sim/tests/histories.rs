@@ -6,15 +6,14 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use sim::linear::{Interval, Model, are_linearizable};
 use sim::machine::Workload;
-use sim::run;
 
-use crate::seeds::asked;
+use crate::seeds::{asked, check};
 
 /// A register, or a list that only grows.
-struct Object;
+pub(crate) struct Object;
 
 #[derive(Clone, Debug)]
-enum Act {
+pub(crate) enum Act {
     Read(Vec<u64>),
     Write(u64),
     Append(u64),
@@ -121,9 +120,7 @@ fn act(line: &Value, kind: &str) -> Option<(u64, Act)> {
 fn histories(workload: Workload, seed: u64) -> Histories {
     let mut asked = asked(3, 8);
     (asked.workload, asked.keeps_history) = (workload, true);
-    let outcome = run::run(seed, &asked);
-    assert!(outcome.broken.is_none(), "{:?}", outcome.broken);
-    parse(&outcome.history.expect("it was asked for"))
+    parse(&check(seed, &asked).history.expect("it was asked for"))
 }
 
 #[test]
@@ -161,13 +158,7 @@ fn all_workloads_keep_all_promises() {
         for seed in 10..16 {
             let mut asked = asked(5, 8);
             asked.workload = workload;
-            let outcome = run::run(seed, &asked);
-            assert!(
-                outcome.broken.is_none(),
-                "{workload:?} {seed}: {:?}",
-                outcome.broken
-            );
-            assert!(outcome.numbers.answered > 20);
+            assert!(check(seed, &asked).numbers.answered > 20, "{workload:?}");
         }
     }
 }

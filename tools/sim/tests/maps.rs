@@ -8,7 +8,7 @@ use sim::atlas::{AtlasError, topology};
 use sim::run;
 use sim::verdict::Broken;
 
-use crate::seeds::asked;
+use crate::seeds::{asked, check};
 
 #[test]
 fn the_built_in_maps_carry_a_run() {
@@ -17,8 +17,7 @@ fn the_built_in_maps_carry_a_run() {
         assert_eq!((map.sites.len(), map.clusters.len()), (100, 23));
         let mut asked = asked(5, 2);
         (asked.topology, asked.rate) = (map, Some(5));
-        let outcome = run::run(1, &asked);
-        assert!(outcome.broken.is_none(), "{:?}", outcome.broken);
+        check(1, &asked);
     }
 }
 
@@ -34,8 +33,7 @@ fn measured_maps_carry_a_run() {
         let mut asked = asked(5, 2);
         asked.topology = topology(name, Some(&folder), 1).expect("the files are as documented");
         asked.rate = Some(5);
-        let outcome = run::run(2, &asked);
-        assert!(outcome.broken.is_none(), "{:?}", outcome.broken);
+        check(2, &asked);
     }
 }
 

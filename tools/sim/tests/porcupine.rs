@@ -9,40 +9,7 @@ use std::path::{Path, PathBuf};
 
 use sim::linear::{Interval, Model, are_linearizable, is_linearizable};
 
-/// A register that starts empty.
-struct Register;
-
-#[derive(Clone, Debug)]
-enum Access {
-    Read(Option<i64>),
-    Write(i64),
-    /// A compare-and-set with its expected value, its new value, and whether it succeeded if that
-    /// is known.
-    Cas(i64, i64, Option<bool>),
-}
-
-impl Model for Register {
-    type State = Option<i64>;
-    type Operation = Access;
-
-    fn begin(&self) -> Option<i64> {
-        None
-    }
-
-    fn step(&self, state: &Option<i64>, access: &Access) -> Option<Option<i64>> {
-        match *access {
-            Access::Read(value) => (value == *state).then_some(*state),
-            Access::Write(value) => Some(Some(value)),
-            Access::Cas(from, to, known) => {
-                let fits = *state == Some(from);
-                if known.is_some_and(|known| known != fits) {
-                    return None;
-                }
-                Some(if fits { Some(to) } else { *state })
-            }
-        }
-    }
-}
+use crate::histories::{Act, Object};
 
 /// The model of one key in a key-value store of strings.
 struct Text;
@@ -95,7 +62,7 @@ fn expected(folder: &Path) -> BTreeMap<String, bool> {
 }
 
 /// Parses a register's history from a Jepsen log.
-fn register(text: &str) -> Vec<Interval<Access>> {
+fn register(text: &str) -> Vec<Interval<Act>> {
     let mut open: BTreeMap<&str, (usize, Vec<&str>)> = BTreeMap::new();
     let mut history = Vec::new();
     for (at, line) in text.lines().enumerate() {
@@ -113,22 +80,14 @@ fn register(text: &str) -> Vec<Interval<Access>> {
         let Some((called, asked)) = open.remove(process) else {
             continue;
         };
-        match kind {
-            ":ok" => history.extend(
-                access(&asked, &words[2..], Some(true))
-                    .map(|access| interval(called, Some(at), access)),
-            ),
-            ":fail" if asked[0] == ":cas" => {
-                history.extend(
-                    access(&asked, &asked, Some(false))
-                        .map(|access| interval(called, Some(at), access)),
-                );
-            }
+        let (act, returned) = match kind {
+            ":ok" => (access(&asked, &words[2..], Some(true)), Some(at)),
+            ":fail" if asked[0] == ":cas" => (access(&asked, &asked, Some(false)), Some(at)),
             // A failed read has no result.
-            ":fail" => {}
-            _ => history
-                .extend(access(&asked, &asked, None).map(|access| interval(called, None, access))),
-        }
+            ":fail" => continue,
+            _ => (access(&asked, &asked, None), None),
+        };
+        history.extend(act.map(|act| interval(called, returned, act)));
     }
     for (called, asked) in open.into_values() {
         history.extend(access(&asked, &asked, None).map(|access| interval(called, None, access)));
@@ -144,12 +103,12 @@ fn interval<O>(called: usize, returned: Option<usize>, operation: O) -> Interval
     }
 }
 
-fn access(asked: &[&str], answered: &[&str], known: Option<bool>) -> Option<Access> {
-    let number = |word: &str| word.trim_matches(['[', ']']).parse::<i64>().ok();
+fn access(asked: &[&str], answered: &[&str], known: Option<bool>) -> Option<Act> {
+    let number = |word: &str| word.trim_matches(['[', ']']).parse::<u64>().ok();
     match asked[0] {
-        ":read" => known.map(|_| Access::Read(number(answered[1]))),
-        ":write" => Some(Access::Write(number(asked[1]).expect("a number"))),
-        _ => Some(Access::Cas(
+        ":read" => known.map(|_| Act::Read(Vec::from_iter(number(answered[1])))),
+        ":write" => Some(Act::Write(number(asked[1]).expect("a number"))),
+        _ => Some(Act::Cas(
             number(asked[1]).expect("from"),
             number(asked[2]).expect("to"),
             known,
@@ -209,7 +168,7 @@ fn every_verdict_is_the_same() {
             continue;
         };
         let ours = if file.starts_with("jepsen") {
-            is_linearizable(&Register, &register(&text))
+            is_linearizable(&Object, &register(&text))
         } else {
             let histories = texts(&text);
             are_linearizable(
@@ -225,35 +184,28 @@ fn every_verdict_is_the_same() {
 
 #[test]
 fn small_histories_are_judged_by_hand() {
-    let read = |called, returned, value| interval(called, Some(returned), Access::Read(value));
-    let write = |called, returned, value| interval(called, returned, Access::Write(value));
+    let read = |called, returned, found: &[u64]| {
+        interval(called, Some(returned), Act::Read(found.to_vec()))
+    };
+    let write = |returned| interval(0, returned, Act::Write(1));
+    let is_valid = |history: &[Interval<Act>]| is_linearizable(&Object, history);
     // A read that starts after a write has returned must see that write.
-    assert!(is_linearizable(
-        &Register,
-        &[write(0, Some(1), 1), read(2, 3, Some(1))]
-    ));
-    assert!(!is_linearizable(
-        &Register,
-        &[write(0, Some(1), 1), read(2, 3, None)]
-    ));
+    assert!(is_valid(&[write(Some(1)), read(2, 3, &[1])]));
+    assert!(!is_valid(&[write(Some(1)), read(2, 3, &[])]));
     // While the write is in progress, a read may return either value, but not the old one after the
     // new one.
-    assert!(is_linearizable(
-        &Register,
-        &[write(0, Some(9), 1), read(1, 2, None), read(3, 4, Some(1))]
-    ));
-    assert!(!is_linearizable(
-        &Register,
-        &[write(0, Some(9), 1), read(1, 2, Some(1)), read(3, 4, None)]
-    ));
+    assert!(is_valid(&[
+        write(Some(9)),
+        read(1, 2, &[]),
+        read(3, 4, &[1])
+    ]));
+    assert!(!is_valid(&[
+        write(Some(9)),
+        read(1, 2, &[1]),
+        read(3, 4, &[])
+    ]));
     // The outcome of a write without a return is unknown.
-    assert!(is_linearizable(
-        &Register,
-        &[write(0, None, 1), read(1, 2, None), read(3, 4, Some(1))]
-    ));
-    assert!(is_linearizable(
-        &Register,
-        &[write(0, None, 1), read(1, 2, None)]
-    ));
-    assert!(is_linearizable(&Register, &[]));
+    assert!(is_valid(&[write(None), read(1, 2, &[]), read(3, 4, &[1])]));
+    assert!(is_valid(&[write(None), read(1, 2, &[])]));
+    assert!(is_valid(&[]));
 }

@@ -221,7 +221,7 @@ fn seeds_that_failed_once_keep_all_promises() {
 }
 
 /// Returns a world of three single-core nodes with short, frequent power losses and stalled disks.
-fn storm() -> Asked {
+pub(crate) fn storm() -> Asked {
     let mut asked = asked(3, 12);
     asked.topology = Topology::one_site("three", 3, 2);
     asked.faults = vec![Kind::Power, Kind::Blackout, Kind::StallDisk, Kind::SlowDisk];

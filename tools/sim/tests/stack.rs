@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 
 use sim::campaign::Campaign;
-use sim::run;
 use sim::stack::{
     FIRST_BACKUP_SEED, FIRST_CLIENT_SEED, FIRST_HORIZON_SEED, FIRST_ROUTING_SEED, FIRST_SEED,
     FIRST_STORE_SEED,
 };
 
-use crate::seeds::assert_unbroken;
+use crate::seeds::check;
 
 #[test]
 fn every_world_answers_truthfully_and_the_operator_takes_every_action() {
@@ -86,13 +85,9 @@ fn run_until_all_happened(first: u64, seeds: u64, actions: &[&str]) {
         if seed >= first + seeds && missing.is_empty() {
             break;
         }
-        let outcome = run::run(seed, campaign.of(seed));
-        assert_unbroken(&outcome);
-        assert!(
-            outcome.numbers.answered > outcome.numbers.refused,
-            "seed {seed}"
-        );
-        missing.retain(|action| !outcome.numbers.faults.contains_key(action));
+        let numbers = check(seed, campaign.of(seed)).numbers;
+        assert!(numbers.answered > numbers.refused, "seed {seed}");
+        missing.retain(|action| !numbers.faults.contains_key(action));
     }
     assert!(missing.is_empty(), "{missing:?} never happened");
 }

@@ -124,7 +124,7 @@ impl Payment {
         let is_complete = |from, until| {
             self.transfers
                 .iter()
-                .all(|one| is_there(one) || self.may_be_lost(one.0, (from, until), losses))
+                .all(|one| is_there(one) || self.may_be_lost(one.0, from, until, losses))
         };
         let mut created = self.answered(Answer::Created);
         let mut existing = self.answered(Answer::Exists);
@@ -149,7 +149,7 @@ impl Payment {
     fn contradiction(&self, losses: &[Loss]) -> Option<&'static str> {
         let is_kept = |one: &&Attempt| {
             let mut clusters = self.transfers.iter().map(|(cluster, _)| *cluster);
-            !clusters.any(|cluster| self.may_be_lost(cluster, (one.sent_at, one.ended_at), losses))
+            !clusters.any(|cluster| self.may_be_lost(cluster, one.sent_at, one.ended_at, losses))
         };
         let mut kept = self.answered(Answer::Created).filter(is_kept);
         let created = kept.next()?;
@@ -165,7 +165,7 @@ impl Payment {
     }
 
     /// Returns true if a cluster may lack its part of the payment, which happened in this period.
-    fn may_be_lost(&self, cluster: usize, (from, until): (u64, u64), losses: &[Loss]) -> bool {
+    fn may_be_lost(&self, cluster: usize, from: u64, until: u64, losses: &[Loss]) -> bool {
         let mut during = losses
             .iter()
             .filter(|loss| from < loss.until && until > loss.from);

@@ -36,7 +36,8 @@ pub struct Pair {
 
 impl Pair {
     fn new<'a>(
-        (from, to): (&str, &str),
+        from: &str,
+        to: &str,
         round_trip_ms: f64,
         payments: impl Iterator<Item = &'a Payment>,
     ) -> Self {
@@ -110,11 +111,8 @@ fn clusters(atlas: &Atlas, bank: &Bank, payments: &[Payment], duration_ns: u64) 
     all
 }
 
-fn outage(
-    (failure, time): &Planned,
-    (atlas, regions): (&Atlas, &[String]),
-    payments: &[Payment],
-) -> Outage {
+fn outage(planned: &Planned, atlas: &Atlas, regions: &[String], payments: &[Payment]) -> Outage {
+    let (failure, time) = planned;
     let mut paid = vec![Paid::default(); regions.len()];
     for payment in payments
         .iter()
@@ -185,7 +183,7 @@ impl WorldReport {
                 .iter()
                 .filter(|payment| (payment.from, payment.to) == (from.0, to.0));
             let away = atlas.round_trip_ms(from.1.sites[0], to.1.sites[0]);
-            Pair::new((&from.1.name, &to.1.name), away, own)
+            Pair::new(&from.1.name, &to.1.name, away, own)
         };
         let all = bank.regions.len();
         let links = (0..all).flat_map(|one| {
@@ -212,7 +210,7 @@ impl WorldReport {
             links: links.collect(),
             outages: outages
                 .iter()
-                .map(|planned| outage(planned, (atlas, &options.regions), payments))
+                .map(|planned| outage(planned, atlas, &options.regions, payments))
                 .collect(),
             faults,
         }

@@ -68,7 +68,8 @@ pub fn draw(report: &WorldReport) -> String {
 }
 
 impl Page {
-    fn text(&mut self, (x, y): Point, class: &str, text: &str) {
+    fn text(&mut self, anchor: Point, class: &str, text: &str) {
+        let (x, y) = anchor;
         let text = text
             .replace('&', "&amp;")
             .replace('<', "&lt;")
@@ -77,7 +78,8 @@ impl Page {
         self.svg += &format!("<text x='{x:.1}' y='{y:.1}' class='{class}'>{text}</text>\n");
     }
 
-    fn rectangle(&mut self, (x, y): Point, (width, height): Point, fill: &str) {
+    fn rectangle(&mut self, corner: Point, size: Point, fill: &str) {
+        let ((x, y), (width, height)) = (corner, size);
         self.svg += &format!(
             "<rect x='{x:.1}' y='{y:.1}' width='{width:.1}' height='{height:.1}' fill='{fill}'/>\n"
         );

@@ -121,17 +121,12 @@ impl World {
             // The replicas may be complete before they have elected a leader.
             let settled_at = self.now + 4 * self.election_timeout(cluster);
             self.actions.repaired_at = self.actions.repaired_at.max(settled_at);
-            let members: Vec<usize> = self
-                .nodes_of(cluster)
-                .iter()
-                .map(|one| one.number)
-                .collect();
+            let members = self.nodes_of(cluster)[0].members.clone();
             for &member in &members {
                 let node = &mut self.nodes[member];
                 // A node records the loss before it stores any entry, so it can then start without
                 // `--lost-disk`.
-                let mut replicas = node.cores.iter().flat_map(|core| core.shard.replicas());
-                if node.is_up() && replicas.all(|replica| replica.raft.durable().0 > 0) {
+                if node.is_up() && node.replicas().all(|one| one.raft.durable().0 > 0) {
                     node.flags.is_disk_lost = false;
                 }
             }
@@ -191,9 +186,7 @@ impl World {
     }
 
     fn replace_disks(&mut self, node: usize) {
-        self.suspects.insert(node);
-        self.judges.excuse(node);
-        self.sealed_judges.excuse(node);
+        self.expect_data_loss(node);
         self.end(node, Ending::PowerLoss, "lost its disks");
         let node = &mut self.nodes[node];
         for (disk, store) in node.disks.iter().zip(&node.stores) {
@@ -217,11 +210,9 @@ impl World {
         self.clear_suspects();
         let cluster = self.nodes[node].cluster;
         let is_well = |node: &Node| {
-            let mut replicas = node.cores.iter().flat_map(|core| core.shard.replicas());
-            let is_settled = replicas.all(|one| {
+            let is_settled = node.replicas().all(|one| {
                 let (group, index) = (one.group.0, one.raft.membership_index());
-                let others = self.nodes.iter().filter(|other| other.cluster == cluster);
-                let mut others = others.filter_map(|other| other.replica(Scope { cluster, group }));
+                let mut others = self.replicas_of(Scope { cluster, group });
                 index <= one.commit
                     && !one.raft.membership().is_joint()
                     && others.all(|other| other.raft.membership_index() == index)
@@ -237,11 +228,7 @@ impl World {
     /// Returns the longest election timeout in a cluster, and at least a second. Nodes raise their
     /// timeouts when they measure long round trips.
     pub(crate) fn election_timeout(&self, cluster: usize) -> u64 {
-        let cores = self
-            .nodes_of(cluster)
-            .into_iter()
-            .flat_map(|node| &node.cores);
-        let replicas = cores.flat_map(|core| core.shard.replicas());
+        let replicas = self.nodes_of(cluster).into_iter().flat_map(Node::replicas);
         replicas.fold(SECOND, |most, one| {
             most.max(one.raft.config().election_timeout)
         })
@@ -258,26 +245,20 @@ impl World {
     /// Returns whether the node may lead all groups, and durably has all their committed entries.
     fn has_everything(&self, node: usize) -> bool {
         let node = &self.nodes[node];
-        let others = self.nodes_of(node.cluster);
         let has_group = |group| {
-            let cluster = node.cluster;
-            let scope = Scope { cluster, group };
+            let scope = Scope::new(node.cluster, group);
             let Some(own) = node.replica(scope).map(|replica| &replica.raft) else {
                 return false;
             };
             own.membership()
                 .member(node.id)
                 .is_some_and(Member::may_lead)
-                && others
-                    .iter()
-                    .filter_map(|other| other.replica(scope))
-                    .all(|other| {
-                        let other = &other.raft;
-                        let commit = other.commit();
-                        commit <= own.commit().min(own.durable())
-                            || commit <= own.durable()
-                                && own.term_at(commit) == other.term_at(commit)
-                    })
+                && self.replicas_of(scope).all(|other| {
+                    let other = &other.raft;
+                    let commit = other.commit();
+                    commit <= own.commit().min(own.durable())
+                        || commit <= own.durable() && own.term_at(commit) == other.term_at(commit)
+                })
         };
         (0..node.groups).all(has_group)
             && (self.plan.history.is_none() || sealed_judges::within_reach(&[node], true).is_ok())

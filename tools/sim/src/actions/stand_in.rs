@@ -68,9 +68,7 @@ impl World {
         if !is_tolerated {
             return true;
         }
-        self.suspects.insert(node);
-        self.judges.excuse(node);
-        self.sealed_judges.excuse(node);
+        self.expect_data_loss(node);
         self.end(node, Ending::Killed, "is replaced by its original");
         self.actions.returned.insert(node, self.now + NOTICE_NS);
         if self.is_calm {
@@ -78,9 +76,8 @@ impl World {
             // While a follower is silent, the original cannot learn from its peers that it is behind.
             let members = self.nodes[node].members.clone();
             let peer = self.dice.pick(&members);
-            let cores = self.nodes[peer].cores.iter();
-            let mut replicas = cores.flat_map(|core| core.shard.replicas());
-            if peer != node && replicas.all(|replica| replica.raft.role() != Role::Leader) {
+            let follows = (self.nodes[peer].replicas()).all(|one| one.raft.role() != Role::Leader);
+            if peer != node && follows {
                 self.pause(peer, NOTICE_NS + SECOND);
             }
         }

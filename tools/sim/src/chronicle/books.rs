@@ -103,8 +103,9 @@ impl Chronicle {
             payload: &time.to_le_bytes(),
         };
         self.0.borrow_mut().books.remove(&scope);
-        let entry = (0, machine.level(), command);
-        self.note((scope, usize::MAX), entry, 0, machine.digest());
+        let digest = machine.digest();
+        let hashes = super::Hashes { reply: 0, digest };
+        self.note(scope, usize::MAX, 0, machine.level(), command, hashes);
         self.note_books(scope, index, machine.inner());
     }
 }

@@ -14,7 +14,7 @@ use raft::state_machine::{Asker, Command};
 use shard::sessions::Sessions;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Chronicle;
+use super::{Chronicle, Hashes};
 use crate::machine::{Machine, Model};
 use crate::verdict::{Broken, Scope};
 
@@ -134,8 +134,10 @@ impl Chronicle {
     pub(super) fn compare_write(
         &self,
         scope: Scope,
-        (asker, level, command): (Asker, u8, Command<'_>),
-        (reply, digest): (u64, u128),
+        asker: Asker,
+        level: u8,
+        command: Command<'_>,
+        hashes: Hashes,
     ) {
         let inner = &mut *self.0.borrow_mut();
         let twin = inner.twins.get_mut(&scope);
@@ -150,7 +152,7 @@ impl Chronicle {
             operation: command.operation,
             payload: command.payload.to_vec(),
         });
-        if (xxh3_64(&own), twin.machine.digest()) != (reply, digest) {
+        if (xxh3_64(&own), twin.machine.digest()) != (hashes.reply, hashes.digest) {
             let index = command.index.0;
             (inner.broken).get_or_insert(Broken::NotReproduced { scope, index });
         }
@@ -159,8 +161,10 @@ impl Chronicle {
     /// Compares the reply to a read with the twin's, if the replica has applied as much as the twin.
     pub(super) fn compare_read(
         &self,
-        (scope, index): (Scope, u64),
-        (operation, payload): (u8, &[u8]),
+        scope: Scope,
+        index: u64,
+        operation: u8,
+        payload: &[u8],
         reply: &[u8],
     ) {
         let (inner, mut own) = (&mut *self.0.borrow_mut(), Vec::new());

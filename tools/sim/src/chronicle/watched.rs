@@ -15,8 +15,8 @@ use raft::state_machine::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Chronicle;
 use super::twin::Origin;
+use super::{Chronicle, Hashes};
 use crate::build::{Build, Met, NEWER};
 use crate::machine::{Machine, Model, SMALL_CHAPTERS, Workload};
 use crate::verdict::Scope;
@@ -277,15 +277,10 @@ impl StateMachine for Watched {
             }
             _ => self.machine.apply(asker, command, reply),
         }
-        let digest = self.machine.digest();
-        self.chronicle.note(
-            (self.scope, self.node),
-            (asker.client, self.level(), command),
-            xxh3_64(reply),
-            digest,
-        );
-        let entry = (asker, self.level(), command);
-        (self.chronicle).compare_write(self.scope, entry, (xxh3_64(reply), digest));
+        let (reply, digest) = (xxh3_64(reply), self.machine.digest());
+        let (level, hashes) = (self.level(), Hashes { reply, digest });
+        (self.chronicle).note(self.scope, self.node, asker.client, level, command, hashes);
+        (self.chronicle).compare_write(self.scope, asker, level, command, hashes);
         if let Some(ledger) = self.machine.ledger().filter(|_| self.notes_books) {
             self.chronicle.note_books(self.scope, command.index, ledger);
         }
@@ -335,7 +330,7 @@ impl StateMachine for Watched {
             spend,
         ));
         if shown == Some(slice.applied) && self.last > 0 {
-            (self.chronicle).compare_read((self.scope, self.last), request, slice.reply);
+            (self.chronicle).compare_read(self.scope, self.last, request.0, request.1, slice.reply);
         }
         shown
     }

@@ -167,12 +167,12 @@ impl World {
             return Ok(());
         };
         let core = placement::core_of(scope.group, restored.stores.len() as u16);
-        let disk = (&restored.stores[usize::from(core)], scope.group);
+        let disk = &restored.stores[usize::from(core)];
         let mut filter = ChangesFilter::new_zeroed();
         filter.limit = u32::MAX.into();
         let (request, mut expected) = ((GET_CHANGES, filter.as_bytes()), Vec::new());
         twin.query(request.0, request.1, &mut expected);
-        let how = match restored_reads::read(ledger, disk, request) {
+        let how = match restored_reads::read(ledger, disk, scope.group, request) {
             _ if ledger.digest() != twin.digest() => Some("has another digest than its twin"),
             Some(reply) => (reply != expected).then_some("has other changes than its twin"),
             None => Some("cannot read its old history"),

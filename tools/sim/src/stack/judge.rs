@@ -128,7 +128,9 @@ impl Payments {
                 event.flags().has(TransferFlags::PENDING)
                     && events.iter().all(|(_, other)| other.pending_id != event.id)
             };
-            let stored = |one: &(Scope, Transfer)| (one.0, world.stored(one).unwrap_or(one.1));
+            let stored = |&(scope, event): &(Scope, Transfer)| {
+                (scope, world.stored(scope, &event).unwrap_or(event))
+            };
             events.iter().filter(is_left).map(stored).collect()
         };
         // In worlds with a horizon, every other payment looks only at the first half of the run.
@@ -171,7 +173,7 @@ impl Payments {
         let events = payments.iter().flat_map(|number| &self.all[*number].events);
         let scopes = events.map(|(scope, _)| *scope).collect();
         let home = self.all[payments[0]].home;
-        self.requests.sent(world, (payer, home), payments, scopes);
+        self.requests.sent(world, payer, home, payments, scopes);
         let mut transfers = Vec::new();
         for number in payments {
             let payment = &mut self.all[*number];
@@ -253,7 +255,7 @@ impl Payments {
             }
             let has_expired = payment.events.iter().zip(own).any(|(event, result)| {
                 result.transfer_status() == Some(S::PendingTransferExpired)
-                    && !world.resolves_too_late(event, result.timestamp.get())
+                    && !world.resolves_too_late(event.0, &event.1, result.timestamp.get())
             });
             if (has_expired || is_late) && !self.is_excused(world, sent_at) {
                 return Err(self.all[number].broken(
@@ -585,27 +587,21 @@ impl World {
 
     /// Calls `look` with the ledger of the running replica that has applied the most, or with its twin.
     pub(super) fn newest<T>(&self, scope: Scope, look: impl FnOnce(&Ledger) -> T) -> Option<T> {
-        let nodes = self
-            .nodes
-            .iter()
-            .filter(|node| node.cluster == scope.cluster);
-        let newest = nodes
-            .filter_map(|node| node.replica(scope))
-            .max_by_key(|replica| replica.applied)?;
+        let newest = self.replicas_of(scope).max_by_key(|one| one.applied)?;
         Some((self.chronicle).whole(scope, newest.machine.machine().ledger()?, look))
     }
 
-    fn stored(&self, (scope, event): &(Scope, Transfer)) -> Option<Transfer> {
-        self.newest(*scope, |ledger| ledger.transfer(event.id.get()))?
+    fn stored(&self, scope: Scope, event: &Transfer) -> Option<Transfer> {
+        self.newest(scope, |ledger| ledger.transfer(event.id.get()))?
     }
 
     fn has_transfer(&self, event: &(Scope, Transfer)) -> bool {
-        self.stored(event).is_some()
+        self.stored(event.0, &event.1).is_some()
     }
 
     /// Returns whether an event posts or voids a pending transfer whose timeout has passed at `time`.
-    fn resolves_too_late(&self, (scope, event): &(Scope, Transfer), time: u64) -> bool {
-        let expiry = self.newest(*scope, |it| {
+    fn resolves_too_late(&self, scope: Scope, event: &Transfer, time: u64) -> bool {
+        let expiry = self.newest(scope, |it| {
             it.transfer(event.pending_id.get())?.expires_at()
         });
         expiry.flatten().is_some_and(|expiry| expiry <= time)

@@ -291,23 +291,19 @@ impl Process {
 
     fn ask_port(
         &self,
-        (to, node): (u32, usize),
+        port: (u32, usize),
         head: RequestHead,
         body: Bytes,
         now: u64,
         mail: &mut Mail,
     ) {
-        let start = self.start;
-        mail.send(
-            now,
-            self.actor(),
-            Actor::Process(node as u32),
-            Letter::Peering {
-                to,
-                start,
-                head,
-                body,
-            },
-        );
+        let ((to, node), start) = (port, self.start);
+        let letter = Letter::Peering {
+            to,
+            start,
+            head,
+            body,
+        };
+        mail.send(now, self.actor(), Actor::Process(node as u32), letter);
     }
 }

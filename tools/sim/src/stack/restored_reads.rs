@@ -16,7 +16,8 @@ const ROUNDS_MAX: usize = 20_000;
 /// Returns the reply to a read, or `None` if the disk lacks something that it needs.
 pub(super) fn read(
     machine: &mut impl StateMachine,
-    (disk, group): (&MemoryStore, u64),
+    disk: &MemoryStore,
+    group: u64,
     request: (u8, &[u8]),
 ) -> Option<Vec<u8>> {
     let (mut progress, mut reply, mut orders) = (None, Vec::new(), Vec::new());

@@ -78,7 +78,7 @@ impl std::fmt::Display for Figures {
 /// # Errors
 /// Returns the first violation.
 pub fn run(seed: u64, planted: Planted, rhythm: Rhythm) -> Result<Figures, Broken> {
-    in_quiet_world((seed, planted), three_sites(), (16, 300), |world| {
+    in_quiet_world(seed, planted, three_sites(), 16, 300, |world| {
         world.run_until(5 * SECOND)?;
         let leader = |world: &World| world.leader_of(GROUP).map(|(node, _)| node);
         let node = leader(world).expect("nothing has failed");

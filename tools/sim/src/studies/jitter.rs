@@ -81,7 +81,7 @@ impl std::fmt::Display for Figures {
 /// # Errors
 /// Returns the first violation.
 pub fn run(seed: u64, planted: Planted, size: Size) -> Result<Figures, Broken> {
-    in_quiet_world((seed, planted), three_sites(), (1, 5), |world| {
+    in_quiet_world(seed, planted, three_sites(), 1, 5, |world| {
         world.run_until(5 * SECOND)?;
         let mut links = Links {
             chance: Chance::named(seed, "jitter"),

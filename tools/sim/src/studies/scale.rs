@@ -84,7 +84,7 @@ pub fn run(
         std::collections::BTreeSet::from_iter(used).len(),
         map.clusters.len(),
     );
-    in_quiet_world((seed, planted), map, (1, RATE), |world| {
+    in_quiet_world(seed, planted, map, 1, RATE, |world| {
         world.run_until(START_NS)?;
         let (before, elections) = (world.sent_to_peers(), world.judges.elections);
         world.run_until(START_NS + QUIET_NS)?;

@@ -20,7 +20,6 @@ use ledger::status::{CreateResult, CreateTransferStatus};
 use ledger::transaction::{reserves, resolves};
 use ledger::transfer::TransferFlags;
 use raft::caller::{self, Caller};
-use raft::config::Damage;
 use raft::ids::Term;
 use raft::state_machine::StateMachine;
 use rulebook::stored::{self, Recorded};
@@ -130,13 +129,7 @@ impl World {
                 recent.filter(|(_, one)| one.payload.windows(16).any(|it| it == id.to_le_bytes()));
             found.map(|(index, _)| *index).min()
         })?;
-        // A node may have stopped, or lost its copy, while the reply travelled.
-        let holders = self.nodes_of(scope.cluster).into_iter().filter(|node| {
-            let raft = node.replica(scope).map(|replica| &replica.raft);
-            self.suspects.contains(&node.number)
-                || raft
-                    .is_none_or(|raft| raft.durable().0 >= index || raft.damage() != Damage::None)
-        });
+        let holders = self.holders_of(scope, index);
         Some(BTreeSet::from_iter(holders.map(|node| site(&self.plan, node.id))).len())
     }
 }

@@ -68,7 +68,8 @@ impl Requests {
     pub(super) fn sent(
         &mut self,
         world: &World,
-        (payer, home): (usize, usize),
+        payer: usize,
+        home: usize,
         payments: &[usize],
         scopes: BTreeSet<Scope>,
     ) {
@@ -140,7 +141,7 @@ impl Payments {
             }
             let denied = world.denied(scope)?;
             for request in &self.requests.all {
-                self.judge_request(request, scope, (&journal, &denied))?;
+                self.judge_request(request, scope, &journal, &denied)?;
             }
             self.judge_spent_ids(scope, &journal)?;
         }
@@ -170,7 +171,8 @@ impl Payments {
         &self,
         request: &Request,
         scope: Scope,
-        (journal, denied): (&Journal, &BTreeSet<u128>),
+        journal: &Journal,
+        denied: &BTreeSet<u128>,
     ) -> Result<(), Broken> {
         let Some(known) = request.known.get(&scope) else {
             return Ok(());

@@ -75,8 +75,10 @@ impl Payments {
         let reserved = Vec::from_iter(ledgers.iter().map(|one| reserved(one.inner())));
         let all = self.all.iter().enumerate();
         for (number, payment) in all.filter(|(_, payment)| payment.is_within(cluster)) {
-            let (posted, others): (Vec<&(Scope, Transfer)>, Vec<_>) =
-                payment.events.iter().partition(|one| has(ledgers, one));
+            let (posted, others): (Vec<&(Scope, Transfer)>, Vec<_>) = payment
+                .events
+                .iter()
+                .partition(|one| has(ledgers, one.0, &one.1));
             let is_decided = |(scope, event): &(Scope, Transfer)| {
                 let open = reserved[scope.group as usize].get(&event.id.get());
                 open.is_some_and(|open| {
@@ -100,7 +102,7 @@ impl Payments {
         bank: &Bank,
     ) {
         let exists = |one: &(Scope, Transfer)| match one.0.cluster == cluster {
-            true => has(ledgers, one),
+            true => has(ledgers, one.0, &one.1),
             false => world.has_transfer(one),
         };
         let is_complete = |number: &usize| self.all[*number].events.iter().all(exists);
@@ -109,7 +111,7 @@ impl Payments {
     }
 }
 
-fn has(ledgers: &[Sessions<Ledger>], (scope, event): &(Scope, Transfer)) -> bool {
+fn has(ledgers: &[Sessions<Ledger>], scope: Scope, event: &Transfer) -> bool {
     let ledger = ledgers[scope.group as usize].inner();
     ledger.transfer(event.id.get()).is_some()
 }

@@ -26,17 +26,18 @@ const fn height_of(file: u64) -> u64 {
 
 impl Run<'_> {
     /// Returns whether a file has or indexes rows that were given up.
-    pub(super) fn is_given_up(&self, (group, file): File) -> bool {
-        self.losses_in((group, file)).next().is_some()
+    pub(super) fn is_given_up(&self, file: File) -> bool {
+        self.losses_in(file.0, file.1).next().is_some()
     }
 
     /// Returns whether a file is an index of height 1 whose volume has lost some of its eight chapters.
     pub(super) fn is_irreplaceable(&self, file: File) -> bool {
         let is_gap = |loss: &LostRows| (loss.first.get() | loss.end.get()).is_multiple_of(8);
-        height_of(file.1) == 1 && self.is_given_up(file) && !self.losses_in(file).any(is_gap)
+        let mut losses = self.losses_in(file.0, file.1);
+        height_of(file.1) == 1 && self.is_given_up(file) && !losses.any(is_gap)
     }
 
-    fn losses_in(&self, (group, file): File) -> impl Iterator<Item = &LostRows> {
+    fn losses_in(&self, group: u64, file: u64) -> impl Iterator<Item = &LostRows> {
         let bits = 3 * height_of(file);
         let first = match file < INDEX_FILES {
             true => file,

@@ -164,7 +164,7 @@ impl Run<'_> {
 
     fn judge_repairs(&self) -> Result<(), Broken> {
         let (gone, stored) = (self.gone(), self.store.readable());
-        if let Some((group, chapter)) = gone.iter().find(|file| self.is_in_log(**file)) {
+        if let Some((group, chapter)) = gone.iter().find(|file| self.is_in_log(file.0, file.1)) {
             let how = format!("only the log has chapter {chapter} of group {group}");
             return Err(broken(REPAIRED, how));
         } else if let Some((group, chapter)) = gone.first() {
@@ -226,7 +226,7 @@ impl Run<'_> {
             self.chance
                 .below(self.world.horizon_of(0) / SMALL_CHAPTER_ROWS as u64),
         );
-        if self.accepted.is_empty() && self.is_restorable_without(lost) {
+        if self.accepted.is_empty() && self.is_restorable_without(lost.0, lost.1) {
             let names = self.store.old_objects();
             let copies = names.iter().filter(|name| file_of(name) == Some(lost));
             copies.for_each(|name| self.store.lose(name));

@@ -65,7 +65,7 @@ impl Load {
                 ..Account::default()
             };
             let accounts = Vec::from_iter((0..ACCOUNTS).map(account));
-            load.send(world, (WRITER, group), CREATE_ACCOUNTS, accounts.as_bytes());
+            load.send(world, WRITER, group, CREATE_ACCOUNTS, accounts.as_bytes());
         }
         load
     }
@@ -110,7 +110,7 @@ impl Load {
             (self.sent[group], self.is_waiting) = (end, true);
             let group = group as u64;
             let batch = Vec::from_iter((first..end).map(|row| self.transfer(group, row)));
-            self.send(world, (WRITER, group), CREATE_TRANSFERS, batch.as_bytes());
+            self.send(world, WRITER, group, CREATE_TRANSFERS, batch.as_bytes());
         }
     }
 
@@ -121,7 +121,7 @@ impl Load {
             _ => old.as_bytes(),
         };
         if row < world.horizon_of(group) {
-            self.send(world, (READER, group), operation, body);
+            self.send(world, READER, group, operation, body);
         }
     }
 
@@ -133,7 +133,7 @@ impl Load {
         operation: u8,
         body: &[u8],
     ) -> u64 {
-        self.send(world, (OPERATOR, group), operation, body);
+        self.send(world, OPERATOR, group, operation, body);
         self.requests
     }
 
@@ -198,13 +198,7 @@ impl Load {
         }
     }
 
-    fn send(
-        &mut self,
-        world: &mut World,
-        (client, group): (usize, u64),
-        operation: u8,
-        body: &[u8],
-    ) {
+    fn send(&mut self, world: &mut World, client: usize, group: u64, operation: u8, body: &[u8]) {
         self.requests += 1;
         world.clients[client].requests.push(Request {
             number: self.requests,

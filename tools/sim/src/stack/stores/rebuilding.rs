@@ -12,13 +12,13 @@ use wal::archive::memory::MemoryStore;
 
 use super::{DAY, Run};
 use crate::machine::SMALL_CHAPTER_ROWS;
-use crate::object_store::{File, SimObjectStore};
+use crate::object_store::SimObjectStore;
 use crate::stack::restore::Restorer;
 use crate::verdict::Scope;
 
 impl Run<'_> {
     /// Returns whether the store keeps the log from the first entry to a chapter's last row.
-    pub(super) fn is_in_log(&self, (group, chapter): File) -> bool {
+    pub(super) fn is_in_log(&self, group: u64, chapter: u64) -> bool {
         let end = self.store.unbroken_log_end(group);
         let rows = self
             .world
@@ -34,14 +34,14 @@ impl Run<'_> {
 
     /// Returns whether a restore can do without this chapter. If its base still has it, that
     /// takes an older base, and so the whole log from there on.
-    pub(super) fn is_restorable_without(&self, (group, chapter): File) -> bool {
+    pub(super) fn is_restorable_without(&self, group: u64, chapter: u64) -> bool {
         let (last, _) = self.world.last_change(Scope { cluster: 0, group });
         let first_in_state = self.store.inspect(async |store| {
             let base = catalog::route(store, None).await.ok()?.groups[group as usize].base?;
             let state = StoredState::get(store, base).await.ok()?;
             Some(state.archive().first_chapter.to_native())
         });
-        self.is_in_log((group, chapter))
+        self.is_in_log(group, chapter)
             && (first_in_state > Some(chapter) || self.store.unbroken_log_end(group) >= last)
     }
 
@@ -63,7 +63,7 @@ impl Run<'_> {
             let stored = gone.filter(|file| {
                 let mut sources = [own].into_iter().chain(&node.previous_store);
                 sources
-                    .find_map(|it| self.replay(it, *file))
+                    .find_map(|it| self.replay(it, file.0, file.1))
                     .is_some_and(|chapter| {
                         own.amend(async |it| store_chapter(it, *file, &chapter, own.policy()).await)
                             .is_ok()
@@ -74,7 +74,7 @@ impl Run<'_> {
         self.world.scopes().filter_map(rebuild).sum::<usize>() > 0
     }
 
-    fn replay(&self, source: &SimObjectStore, (group, number): File) -> Option<Vec<u8>> {
+    fn replay(&self, source: &SimObjectStore, group: u64, number: u64) -> Option<Vec<u8>> {
         let (node, restorer) = (&self.world.nodes[0], Restorer::new(self.world, 0));
         let mut rebuilder = Rebuilder::new((group, node.groups), node.cluster_number, u64::MAX);
         let (mut archive, machine) = (MemoryStore::new(0).archive(), |group| {
