@@ -1,12 +1,12 @@
 //! The options, errors, clock, threads and progress that every part of a run uses.
 
 pub mod clock;
-pub(crate) mod dice;
 pub mod error;
 pub mod host;
 pub mod options;
 pub mod program;
 pub mod progress;
+pub(crate) mod random;
 pub mod schedule;
 pub mod text;
 pub mod ticker;

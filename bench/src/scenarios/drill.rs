@@ -13,9 +13,9 @@ pub mod page;
 mod proof;
 
 use crate::basics::clock::{Clock, nanos};
-use crate::basics::dice::Dice;
 use crate::basics::error::BenchError;
 use crate::basics::options::Options;
+use crate::basics::random::Dice;
 use crate::driver::history::Record;
 use crate::driver::script::Script;
 use crate::scenarios::drill::load::Load;

@@ -46,7 +46,7 @@ mod writers;
 
 pub use trouble::Trouble;
 
-use crate::basics::dice::Dice;
+use crate::basics::random::Dice;
 use bank::{Bank, Plan};
 use lab::{Lab, Shape};
 use std::fmt;

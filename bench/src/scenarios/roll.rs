@@ -10,9 +10,9 @@
 pub mod page;
 
 use crate::basics::clock::Clock;
-use crate::basics::dice::Dice;
 use crate::basics::error::BenchError;
 use crate::basics::options::Options;
+use crate::basics::random::Dice;
 use crate::basics::worker::check_stopped;
 use crate::driver::script::Script;
 use crate::driver::session::{Session, failed};

@@ -21,10 +21,10 @@ use zerocopy::FromBytes;
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::{U16, U32, U64, U128};
 
+use crate::archived_log_judge;
 use crate::chance::Chance;
 use crate::history::{Done, Request};
 use crate::machine::is_write;
-use crate::told;
 use crate::verdict::Scope;
 
 /// The number of accounts in each group.
@@ -107,7 +107,7 @@ impl BankWorkload {
             58..=71 => (operation::LOOKUP_ACCOUNTS, self.account_ids(group)),
             72..=83 => (operation::LOOKUP_TRANSFERS, self.transfer_ids(group)),
             84..=86 => (operation::AUDIT, Bytes::new()),
-            87 => (ENTRIES, told::question(self.old_index(group))),
+            87 => (ENTRIES, archived_log_judge::question(self.old_index(group))),
             88 if self.registers && group == 0 => {
                 let origin = self.client as u32 % 3;
                 (REGISTER, Bytes::copy_from_slice(&origin.to_le_bytes()))

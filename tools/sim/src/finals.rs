@@ -22,13 +22,13 @@ use xxhash_rust::xxh3::xxh3_64;
 use zerocopy::FromBytes;
 use zerocopy::IntoBytes;
 
+use crate::archived_log_judge;
 use crate::chain_judge;
 use crate::chronicle::{Applied, Chronicle};
 use crate::clocks::Clocks;
 use crate::history::{Done, History};
 use crate::machine::{Machine, Model, Workload, is_write};
 use crate::reckoning;
-use crate::told;
 use crate::verdict::{Broken, Scope};
 
 /// Runs all checks that need only the applied log and the clients' history.
@@ -150,7 +150,8 @@ fn answers(
                 return lost("the history gives another answer");
             }
         } else if done.request.operation == ENTRIES {
-            if let Some(how) = told::wrong(group, &done.request.payload, &done.reply) {
+            if let Some(how) = archived_log_judge::wrong(group, &done.request.payload, &done.reply)
+            {
                 return Err(Broken::ToldWrong {
                     scope,
                     request,

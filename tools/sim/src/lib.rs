@@ -7,7 +7,8 @@
 //!     node      client      the process under test; its clients
 //!     transport network     the production endpoint over simulated streams
 //!     clock     chance      a node's clocks; random numbers
-//!     object_store keeper   the simulated object store; its encryption keys
+//!     object_store          the simulated object store
+//!     key_provider          the encryption keys of its objects
 //!   stack                   gateways, sessions, peering, backups and operators, with checkers
 //!   actions                 operator actions on single nodes
 //!   health_judge            checks `status`, `/ready` and the levels of groups
@@ -16,7 +17,8 @@
 //!   budgets                 checks the memory use of processes and state machines
 //!   sealed_judges           checks that truncated entries are available and unchanged
 //!   finals, history         check what the clients saw
-//!     clocks    told        check timestamps, and old entries that clients read
+//!     clocks                checks timestamps
+//!     archived_log_judge    checks the old log entries that clients read
 //!   plan, faults            the configuration, and the choices that the seed makes
 //!   topology, atlas, sites  sites and round-trip times, measured or modelled
 //!   trace, verdict          events and violations
@@ -34,6 +36,7 @@
 //! `docs/internals/simulation.md` explains how to use the simulator.
 
 pub mod actions;
+mod archived_log_judge;
 pub mod arguments;
 pub mod atlas;
 pub mod bank;
@@ -62,8 +65,8 @@ mod horizon_judge;
 mod inject;
 pub mod jsonl;
 pub mod judges;
-mod keeper;
 mod kept;
+mod key_provider;
 mod ledger_reads;
 pub mod linear;
 mod links;
@@ -93,7 +96,6 @@ pub mod sites;
 pub mod stack;
 pub mod studies;
 pub mod survey;
-mod told;
 pub mod topology;
 pub mod trace;
 pub mod transport;

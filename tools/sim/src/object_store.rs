@@ -41,7 +41,7 @@ pub(crate) use self::reader::Reader;
 pub(crate) use self::uploader::NodeUploader;
 use crate::chance::Chance;
 use crate::faults::Kind;
-use crate::keeper::Keeper;
+use crate::key_provider::Keeper;
 
 const MILLISECOND: u64 = 1_000_000;
 const SECOND: u64 = 1_000 * MILLISECOND;

@@ -8,9 +8,9 @@
 //! - A node that ends by itself fails the case, unless the procedure expects it.
 
 use crate::basics::clock::Clock;
-use crate::basics::dice::Dice;
 use crate::basics::options::{Io, Options};
 use crate::basics::progress::Phase;
+use crate::basics::random::Dice;
 use crate::driver::session::Session;
 use crate::scenarios::faults::answers::{self, Books, Loss, Payment};
 use crate::scenarios::faults::cluster::{Cluster, FULL_MAP, GROUPS, accounts, ledger};

@@ -2,7 +2,7 @@
 //!
 //! docs/internals/formats.md describes the layout of the log.
 
-use crate::basics::dice::Dice;
+use crate::basics::random::Dice;
 use crate::generator::workload::RECORD_SIZE;
 use crate::scenarios::faults::trouble::Trouble;
 use std::collections::BTreeSet;

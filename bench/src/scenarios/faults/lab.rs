@@ -5,10 +5,10 @@
 //! - A node that exits by itself fails the case.
 
 use crate::basics::clock::Clock;
-use crate::basics::dice::Dice;
 use crate::basics::error::BenchError;
 use crate::basics::options::{Io, Options};
 use crate::basics::progress::{Phase, Silent};
+use crate::basics::random::Dice;
 use crate::generator::acks::StreamLog;
 use crate::generator::proof::{Case, prove};
 use crate::generator::setup::{Observers, create_accounts, wait_for_leaders};

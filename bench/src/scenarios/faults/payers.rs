@@ -7,8 +7,8 @@
 //! - Some chains end with a transfer that the ledger must refuse.
 
 use crate::basics::clock::Clock;
-use crate::basics::dice::Dice;
 use crate::basics::error::BenchError;
+use crate::basics::random::Dice;
 use crate::basics::worker::Workers;
 use crate::driver::Driver;
 use crate::scenarios::faults::answers::{Answer, Attempt, Payment};
