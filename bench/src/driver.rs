@@ -3,7 +3,7 @@
 //!
 //! A *workload* maps a number to the transfers of a request, so no transfer needs to be stored. The
 //! [`Driver`] decides when each number is due, and records each request as acknowledged, refused or
-//! in doubt. The audit generates the transfers again, and compares that history with the ledger.
+//! in doubt. The audit generates the transfers again, and compares those records with the ledger.
 //!
 //! - In an open loop, requests follow a schedule regardless of the replies. In a closed loop, the
 //!   next request is due as soon as the window has room for it.
@@ -106,7 +106,7 @@ impl Driver {
         self.queue().is_finished = true;
     }
 
-    /// Sends a workload, and returns the session's history.
+    /// Sends a workload, and returns the session's record of each request.
     pub(crate) fn history(
         &self,
         session: &Session,
@@ -132,7 +132,7 @@ impl Driver {
         Ok(latencies)
     }
 
-    /// Paces a client that waits for its replies and keeps a history of its own.
+    /// Paces a client that waits for its replies and records its own requests.
     pub(crate) fn repeat(
         &self,
         is_running: impl FnMut() -> bool,

@@ -35,7 +35,7 @@ fn all_hold_in_four_groups() {
 }
 
 /// Checks that paging by timestamp misses no row, although the parts of one request reach their
-/// groups at the same moment.
+/// groups at the same time.
 #[test]
 fn pages_of_one_row_show_everything_in_four_groups() {
     let cluster = Cluster::start(Plan {

@@ -3,7 +3,7 @@
 //!
 //! - `quorate` waits on the log's io_uring, as the bare device does.
 //! - `quorate-woken` waits as a core in production does, which has other events to wait for. It
-//!   busy-polls for a moment after an event, yielding its processor, and then sleeps on its notify
+//!   busy-polls briefly after an event, yielding its processor, and then sleeps on its notify
 //!   socket.
 
 use std::os::fd::OwnedFd;

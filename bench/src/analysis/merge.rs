@@ -101,7 +101,8 @@ fn sum_histograms<'a>(reports: &[&'a SavedReport]) -> BTreeMap<&'a str, Histogra
     sums
 }
 
-/// Returns the claim of reports that cover `seconds` together. Each counts by the part that it covers.
+/// Returns the throughput of reports that cover `seconds` together. Each counts by the part that it
+/// covers.
 fn merge_claims(reports: &[&SavedReport], seconds: f64, tx_by_second: Vec<u64>) -> Claim {
     let over_time = |rate: fn(&Claim) -> Option<f64>| {
         let parts = reports

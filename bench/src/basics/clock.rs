@@ -14,7 +14,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// Starts a clock that reads zero at this moment.
+    /// Starts a clock that reads zero now.
     #[expect(
         clippy::disallowed_methods,
         reason = "the benchmark's one reader of the clock"

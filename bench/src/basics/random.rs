@@ -1,4 +1,4 @@
-//! Draws every choice of a case from its seed.
+//! The random numbers of a test case, which all derive from its seed.
 
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};

@@ -1,4 +1,5 @@
-//! Compares the history of a load with the ledger, by looking up every transfer and every account.
+//! Compares the recorded requests of a load with the ledger, by looking up every transfer and every
+//! account.
 //!
 //! - An acknowledged request is there as a whole, and a refused one is absent. A request in doubt
 //!   may be either, but is never there in part.
@@ -15,7 +16,7 @@ use super::history::{Outcome, Record};
 use super::session::{CHUNK, Session};
 use crate::basics::error::BenchError;
 
-/// A request of the history, with the transfers that the workload has generated again.
+/// A recorded request, with the transfers that the workload has generated again.
 pub(crate) struct Sent {
     pub(crate) number: u64,
     pub(crate) outcome: Outcome,
@@ -45,8 +46,8 @@ impl Sent {
 pub(crate) struct Audit {
     /// The ids of the accounts, in ascending order.
     accounts: Vec<u128>,
-    /// The time up to which a restored cluster must have the history. A restore never splits a log
-    /// entry, and a chain follows its decision, which is the post of its first transfer. So the
+    /// The time up to which a restored cluster must have the transfers. A restore never splits a
+    /// log entry, and a chain follows its decision, which is the post of its first transfer. So the
     /// timestamp of the first transfer decides for batches and chains alike. Without a time,
     /// timestamps are not compared.
     pub(crate) restore_point: Option<u64>,
@@ -85,7 +86,7 @@ impl Audit {
         }
     }
 
-    /// Looks up the requests of a history, and passes each with its stored rows to `found`. It ends
+    /// Looks up the recorded requests, and passes each with its stored rows to `found`. It ends
     /// early if `go_on` fails.
     pub(crate) fn check_requests(
         &self,

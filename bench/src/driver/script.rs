@@ -82,7 +82,7 @@ impl Script {
         Audit::new(self.accounts().map(|account| account.id.get()))
     }
 
-    /// Generates the requests of a history again.
+    /// Generates the recorded requests again.
     pub(crate) fn replay(&self, history: &[Record]) -> impl Iterator<Item = Sent> {
         (history.iter()).map(|record| Sent::of(record, self.transfers(record.number)))
     }

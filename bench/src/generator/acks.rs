@@ -3,7 +3,7 @@
 //! It takes one byte per batch. Only a batch that was partly refused also takes one bit per
 //! transfer.
 //!
-//! - A batch is in doubt from the moment at which it may have been sent until its reply arrives.
+//! - A batch is in doubt from the time at which it may have been sent until its reply arrives.
 //! - A stream is the sequence of batches from one load thread to one group. Each stream has its own
 //!   log, which the final verification compares with the replicas.
 

@@ -288,7 +288,7 @@ impl Line {
         }
     }
 
-    /// Starts an exponential backoff, with jitter so that clients do not retry at the same moment.
+    /// Starts an exponential backoff, with jitter so that clients do not retry at the same time.
     fn pause(&mut self, now: u64) {
         let longest = (PAUSE_NS_MIN << self.failures.min(16)).min(PAUSE_NS_MAX);
         let spread = mix(now ^ self.token.0 as u64) % (longest / 2 + 1);

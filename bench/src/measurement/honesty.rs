@@ -1,4 +1,4 @@
-//! Derives the parts of a report that keep it from misleading: validity marks, warnings and the
+//! Derives the parts of a report that keep it from misleading: validity flags, warnings and the
 //! headline.
 
 use crate::basics::text::{duration, short};

@@ -2,7 +2,7 @@
 //!
 //! | drill | the cluster under load | restored |
 //! |---|---|---|
-//! | `erase` | loses all nodes and all disks at once | the newest moment, against the clock |
+//! | `erase` | loses all nodes and all disks at once | the newest restore point, and the restore is timed |
 //! | `travel` | has nodes killed and its store taken away | random times, beside the running cluster |
 //!
 //! - The clusters are restored with the command that an operator would type.
@@ -229,7 +229,7 @@ impl<'a> Drill<'a> {
     fn disturb(&self, fleet: &mut Fleet, nth: u32, dice: &mut Dice) -> Result<String, BenchError> {
         let period = self.options.duration / (2 * DISTURBANCES);
         let (kills, is_away) = [(true, false), (false, true), (true, true)][nth as usize % 3];
-        // The leader of group 0 makes the moments, so it is the first victim.
+        // The leader of group 0 makes the restore points, so it is the first victim.
         let group = dice.within(0..self.options.groups as usize) as u64 * u64::from(nth > 0);
         fleet.wait(period)?;
         let victim = kills.then(|| fleet.leader_of(group)).transpose()?;
@@ -253,8 +253,8 @@ impl<'a> Drill<'a> {
         ))
     }
 
-    /// Restores a time, or else the newest moment, into a new cluster of this shape. It starts the
-    /// nodes with further flags, waits until they serve, and verifies their history.
+    /// Restores a time, or else the newest restore point, into a new cluster of this shape. It
+    /// starts the nodes with further flags, waits until they serve, and verifies their history.
     fn restore(
         &self,
         shape: &Options,

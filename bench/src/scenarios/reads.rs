@@ -1,6 +1,6 @@
 //! The benchmark of payments beside the worst reads, which shows how much a reader can slow them.
 //!
-//! It fills the books of one group, and then offers payments at a fixed rate. For half of the time
+//! It fills the ledger of one group, and then offers payments at a fixed rate. For half of the time
 //! twelve clients repeat the most expensive reads, each on its own connection to the leader. The
 //! other half is split into a part before and a part after, because a machine's speed drifts.
 
@@ -40,7 +40,7 @@ const RATE_MAX: f64 = 100_000.0;
 pub struct ReadsReport {
     /// The number of replicas.
     pub replicas: u32,
-    /// The number of transfers in the books before the measurement.
+    /// The number of transfers in the ledger before the measurement.
     pub transfers: u64,
     /// The number of accounts.
     pub accounts: u32,
@@ -105,7 +105,8 @@ impl fmt::Display for ReadsReport {
     }
 }
 
-/// Runs the benchmark on books with this many transfers. It stops early if `stopped` becomes true.
+/// Runs the benchmark on a ledger with this many transfers. It stops early if `stopped` becomes
+/// true.
 pub fn run(
     options: &Options,
     transfers: u64,

@@ -29,7 +29,7 @@ pub struct Settings {
     pub bucket: Option<Location>,
     /// The folder for the nodes and the store. The default is the system's temporary folder.
     pub data_dir: Option<PathBuf>,
-    /// The number of transfers or accounts, in place of the check's own.
+    /// The number of transfers or accounts, instead of the check's default.
     pub size: Option<u64>,
     /// True if the checks are small, and times, rates and the size of snapshots have no bounds.
     pub is_quick: bool,

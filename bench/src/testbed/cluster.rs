@@ -247,7 +247,7 @@ impl Cluster {
     }
 
     /// Runs `quorate backup restore` for all nodes at once, as their machines would, and returns the time
-    /// that each has restored. Without a `time` they restore the newest moment.
+    /// that each has restored. Without a `time` they restore the newest restore point.
     pub fn restore(
         &self,
         from: &str,
@@ -317,7 +317,7 @@ impl Cluster {
         sent.map_err(|errno| BenchError::io("sending a signal")(errno.into()))
     }
 
-    /// Kills running or paused nodes at the same moment, and waits until they have exited.
+    /// Kills running or paused nodes at the same time, and waits until they have exited.
     pub fn kill(&mut self, nodes: &[usize]) -> Result<(), BenchError> {
         self.end(nodes, Signal::KILL)
     }

@@ -33,12 +33,12 @@ pub fn free_ports(count: u32) -> Result<(u16, Vec<TcpListener>), BenchError> {
     Err(BenchError::NoPorts { wanted })
 }
 
-/// Returns an address that is free at this moment, without reserving it.
+/// Returns an address that is free now, without reserving it.
 pub fn free_address() -> Result<SocketAddr, BenchError> {
     Ok(loopback(free_ports(1)?.0))
 }
 
-/// Returns `count` addresses that are free at this moment, without reserving them.
+/// Returns `count` addresses that are free now, without reserving them.
 pub fn free_addresses(count: usize) -> Result<Vec<SocketAddr>, BenchError> {
     (0..count).map(|_| free_address()).collect()
 }

@@ -23,7 +23,8 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    /// Chooses a place for a cluster within `place`. The default is a folder in `data_dir`.
+    /// Chooses a folder or prefix for a cluster within `place`. The default is a folder in
+    /// `data_dir`.
     pub(crate) fn new(
         place: Option<&Location>,
         data_dir: Option<&Path>,
@@ -107,7 +108,7 @@ impl Store {
             relay.set(if is_away { State::Closed } else { State::Open });
         }
         match &self.location {
-            // The folder changes places with a file in one step, so that no node can create it
+            // The folder is swapped with a file atomically, so that no node can create it
             // again in between.
             Location::Folder(path) if path.is_dir() == is_away => {
                 let file = path.with_extension("away");

@@ -1,8 +1,8 @@
 //! Measures the age of the backup by listing the store, so that it does not rely on the nodes' own
 //! reports.
 //!
-//! A moment counts from the first listing that shows it. An age is therefore too high by up to the
-//! interval between two listings, and never too low.
+//! A restore point counts from the first listing that shows it. An age is therefore too high by up
+//! to the interval between two listings, and never too low.
 
 use crate::basics::clock::{Clock, nanos};
 use crate::basics::error::BenchError;
@@ -20,18 +20,18 @@ use std::time::Duration;
 
 /// The interval between two listings.
 const POLL: Duration = Duration::from_millis(100);
-/// The interval between the moments of an idle cluster.
+/// The interval between the restore points of an idle cluster.
 const IDLE: Duration = Duration::from_secs(60);
 /// The interval at which the ages of a period are evaluated, in nanoseconds.
 const STEP_NS: usize = 10_000_000;
 
-/// The age of the newest restorable moment during a load.
+/// The age of the newest restorable restore point during a load.
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct BackupAge {
     /// The store's address without its options, or a description of a temporary one.
     pub store: String,
-    /// The number of moments that appeared during the load.
+    /// The number of restore points that appeared during the load.
     pub moments: usize,
     /// The median age, in seconds.
     pub age_p50_s: f64,
@@ -52,13 +52,14 @@ impl fmt::Display for BackupAge {
 /// The results of the listings so far.
 #[derive(Debug, Default)]
 struct Seen {
-    /// For each new moment, the time when it was first listed and its own time, on the run's clock.
+    /// For each new restore point, the time when it was first listed and its own time, on the run's
+    /// clock.
     moments: Vec<(u64, u64)>,
     /// The error of the last listing, if it failed.
     error: Option<String>,
 }
 
-/// A thread that lists the moments of a store. It ends soon after the watcher is dropped.
+/// A thread that lists the restore points of a store. It ends soon after the watcher is dropped.
 #[derive(Debug)]
 pub(crate) struct Watcher {
     seen: Arc<Mutex<Seen>>,
@@ -99,7 +100,8 @@ impl Watcher {
         Ok(Self { seen, store, clock })
     }
 
-    /// Waits until the store has a moment at or after `time`. The wait ends early if `check` fails.
+    /// Waits until the store has a restore point at or after `time`. The wait ends early if `check`
+    /// fails.
     pub(crate) fn await_moment(
         &self,
         time: u64,
@@ -143,7 +145,7 @@ impl Seen {
         }
     }
 
-    /// Before the first moment, the age counts from the start of the run.
+    /// Before the first restore point, the age counts from the start of the run.
     fn ages(&self, store: String, period: Range<u64>) -> BackupAge {
         let listed_by = |now| self.moments.partition_point(|moment| moment.0 <= now);
         let age = |now: u64| {

@@ -58,7 +58,8 @@ pub enum Action {
     ReplaceDisks,
     /// The disks of all nodes of a cluster hang for longer than a stall may go unreported.
     HangDisks,
-    /// A copy of a stopped node's folder takes its place for a while, and then the original returns.
+    /// A copy of a stopped node's folder runs instead of it for a while, and then the original
+    /// returns.
     StandIn,
 }
 
@@ -190,7 +191,7 @@ impl World {
         Ok(())
     }
 
-    /// Sometimes begins an action in place of the fault that was drawn. Returns whether it did.
+    /// Sometimes begins an action instead of the fault that was drawn. Returns whether it did.
     pub(crate) fn begin_action(&mut self) -> bool {
         let all = Action::ALL.iter().copied();
         let allowed: Vec<Action> = all.filter(|action| self.allows(*action)).collect();

@@ -2,7 +2,7 @@
 //!
 //! - Entries come in order, without repetition or omission, and each answer's cursor points to
 //!   where the answer ended.
-//! - A gap in the history is reported by an answer without entries. Its cursor says where to
+//! - A gap in the archived log is reported by an answer without entries. Its cursor says where to
 //!   continue, and never points before the requested entry.
 
 use std::collections::BTreeMap;

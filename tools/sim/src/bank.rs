@@ -131,7 +131,7 @@ impl BankWorkload {
 
     fn request(&mut self, group: u64, operation: u8, payload: Bytes) -> Request {
         self.requests += 1;
-        // Any replica may answer a request for a group's history.
+        // Any replica may answer a request for a group's archived log.
         let is_local = operation == ENTRIES || !is_write(operation) && self.chance.permille(200);
         Request {
             number: (self.client as u64 + 1) << 32 | self.requests,

@@ -85,7 +85,7 @@ pub struct Client {
     pub(crate) regions: Vec<Vec<Machine>>,
     /// The random stream for consistency options, if the client uses them.
     pub(crate) demands: Option<Chance>,
-    /// The consistency option that the last answer claims to meet. It is kept until it has been
+    /// The consistency option that the last answer must meet. It is kept until it has been
     /// checked.
     pub(crate) granted: Option<Demand>,
     /// The new cluster number, if the client's cluster was restored from its backup.

@@ -23,7 +23,7 @@ use crate::node::{Ending, Node};
 use crate::sealed_judges;
 use crate::world::World;
 
-/// The contents of a disk: the log's segment files, its marks, and the archive's files.
+/// The contents of a disk: the log's segment files, its watermarks, and the archive's files.
 pub(crate) type Disk = (BTreeMap<u32, Vec<u8>>, Vec<u8>, MemoryStore);
 
 /// A bit that was flipped while the node runs.
@@ -44,7 +44,7 @@ fn byte_of(disk: &MemoryDisk, slot: u32, byte: u64) -> Option<u8> {
 }
 
 /// The lowest seed whose runs also truncate, remove and exchange single files, and scatter damage
-/// in clusters that keep their history. Lower seeds keep their recorded runs.
+/// in clusters that keep an archived log. Lower seeds keep their recorded runs.
 pub(crate) const PARTIAL_LOSSES: u64 = 6_000_000;
 
 /// The number of attempts to find a write on the disk that may be damaged.
@@ -198,8 +198,8 @@ impl World {
         };
         let (is_marked, outlives_power) = disk.is_marked(slot, offset);
         if !is_marked {
-            // The marks do not cover this write, for example after a power loss, so the node could
-            // not detect that it is missing.
+            // The watermarks do not cover this write, for example after a power loss, so the node
+            // could not detect that it is missing.
             return false;
         }
         if !outlives_power {
@@ -250,8 +250,8 @@ impl World {
         self.sealed_judges.excuse(node);
     }
 
-    /// Returns whether only the node's marks record that it lost data. A power failure would delete
-    /// that record too.
+    /// Returns whether only the node's watermarks record that it lost data. A power failure would
+    /// delete that record too.
     pub(crate) fn hangs_on_marks(&mut self, node: usize) -> bool {
         if self.remembering.contains(&node) && self.is_whole(node) {
             self.remembering.remove(&node);
@@ -285,7 +285,7 @@ impl World {
         }
     }
 
-    /// Stops suspecting the nodes that have recovered.
+    /// Stops counting the nodes that have recovered as damaged.
     pub(crate) fn clear_suspects(&mut self) {
         for node in self.suspects.clone() {
             // A start finds a hole in the log again until a snapshot covers it.
@@ -338,7 +338,7 @@ impl World {
     }
 
     /// Returns whether other running nodes or the object store have all truncated entries. A node
-    /// with a new disk does not count as a copy until it has fetched the history.
+    /// with a new disk does not count as a copy until it has fetched the archived log.
     fn keeps_the_past_without(&self, node: usize) -> bool {
         if self.plan.history.is_none() {
             return true;

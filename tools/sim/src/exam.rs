@@ -178,7 +178,8 @@ fn acting(seed: u64, settled: Asked) -> Asked {
         _ => vec![Kind::Transfer; 5],
     };
     faults.push(action.comes_with());
-    // A leader that believes a stand-in probes without a pause, which is slow to simulate.
+    // A leader that keeps the match index of a replaced copy probes without a pause, which is slow
+    // to simulate.
     let seconds = if action == Action::StandIn { 4 } else { 25 };
     Asked {
         topology: Topology::one_site("exam", 3, 2),

@@ -1,4 +1,4 @@
-//! Checks the places of the history below the horizon, and damages its files.
+//! Checks where the old history is stored, and damages its files.
 //!
 //! - No node removes a chapter that the object store lacks.
 //! - When a run has ended, every chapter is on a majority of its group's nodes or in the store.
@@ -174,7 +174,8 @@ impl World {
     }
 
     fn judge_bounds(&self, node: &Node, scope: Scope, report: &Report) -> Result<(), Broken> {
-        // A restore may leave later chapters of the lost history, which the new ones replace in turn.
+        // A restore may leave later chapters of the lost timeline, which the new ones replace in
+        // turn.
         let end = report.horizon / SMALL_CHAPTER_ROWS as u64;
         let own = (node.old_chapters())
             .filter(|(name, _)| name.group == scope.group && name.number < end);

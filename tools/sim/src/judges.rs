@@ -119,7 +119,7 @@ impl Judges {
         }
     }
 
-    /// Ends the excuses of [`Judges::excuse_reversion`].
+    /// Ends the exemptions of [`Judges::excuse_reversion`].
     pub(crate) fn end_reversions(&mut self) {
         (self.groups.values_mut()).for_each(|group| group.reverted.clear());
     }

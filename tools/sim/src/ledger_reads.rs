@@ -1,4 +1,4 @@
-//! The reads by which the judges look into a replica's ledger.
+//! The reads by which the checkers inspect a replica's ledger.
 
 use ledger::change::{Change, ChangesFilter};
 use ledger::instruction::operation;

@@ -114,7 +114,7 @@ pub struct Core {
     pub alarm: u64,
     /// The cached conversion of the last timer from the node's clock to simulated time.
     pub lookup: Lookup,
-    /// True if a turn is scheduled for the moment at which the current one ends.
+    /// True if a turn is scheduled for the time at which the current one ends.
     pub is_deferred: bool,
     /// True if the log had a torn tail that was truncated at the start.
     pub has_cut: bool,

@@ -54,7 +54,7 @@ const BUDGET_BYTES: usize = 1 << 20;
 /// The size of each core's cache of downloaded files.
 const CACHE_BYTES: u64 = 1 << 20;
 /// The minimum age at which an unreferenced object is deleted, and below it the interval of a
-/// group's chores. Both are in seconds, and short enough to take effect within a run.
+/// group's store maintenance. Both are in seconds, and short enough to take effect within a run.
 const GRACE: u64 = 8;
 const EVERY: u64 = 2;
 /// The sizes of a manifest's pages, which are small enough to make a tree within a run.
@@ -163,7 +163,7 @@ impl SimObjectStore {
         self.0.borrow().is_encrypted
     }
 
-    /// Records that a core is told that the store has a group's entries in this range.
+    /// Records that a core is notified that the store has a group's entries in this range.
     fn confirm(&self, group: u64, since: u64, last: u64) {
         self.note_if_before_backup(group, last);
         let told = &mut self.0.borrow_mut().told;
@@ -378,7 +378,8 @@ impl Drop for Way {
     }
 }
 
-/// Returns the settings of chores. `history` gives the size and compression of merged files.
+/// Returns the settings of store maintenance. `history` gives the size and compression of merged
+/// files.
 fn chores(history: History) -> Plan {
     Plan {
         grace: GRACE,

@@ -178,7 +178,7 @@ impl Plan {
         self.seed >= crate::stack::FIRST_HORIZON_SEED
     }
 
-    /// Returns whether officers give the regions rules.
+    /// Returns whether compliance officers put rules into the regions.
     pub(crate) const fn has_rules(&self) -> bool {
         self.seed >= crate::stack::FIRST_RULES_SEED && self.seed < crate::stack::FIRST_STORE_SEED
     }
@@ -295,7 +295,7 @@ fn has_store_losses(seed: u64, asked: &Asked) -> bool {
 }
 
 /// Chooses the bytes of log between two snapshots, and the size of a log segment. Both are small if
-/// the history is kept, so that the log is truncated within seconds.
+/// the log is archived, so that the log is truncated within seconds.
 fn sizes(seed: u64, asked: &Asked, keeps: bool, segment_bytes: u64) -> (u64, u64) {
     let mut knobs = Chance::named(seed, "knobs");
     if has_store_losses(seed, asked) {
@@ -312,7 +312,7 @@ fn sizes(seed: u64, asked: &Asked, keeps: bool, segment_bytes: u64) -> (u64, u64
     (snapshot_bytes, segment_bytes)
 }
 
-/// Chooses whether and how the history is kept, and whether it goes to an object store.
+/// Chooses whether and how the log is archived, and whether it goes to an object store.
 fn history(seed: u64, needs_store: bool) -> (Option<History>, bool) {
     let mut chance = Chance::named(seed, "history");
     let has_store = chance.permille(350) || needs_store;

@@ -37,7 +37,7 @@ pub(crate) struct Rosters {
     open: BTreeMap<Scope, Vec<Membership>>,
     /// The nodes that left a group, or are about to.
     left: BTreeMap<Scope, BTreeSet<NodeId>>,
-    /// The nodes that are or were in some target.
+    /// The nodes that are or were in some target configuration.
     named: BTreeSet<usize>,
     /// The nodes that are shut down as soon as they have left all groups.
     leaving: BTreeSet<usize>,
@@ -145,7 +145,8 @@ impl World {
         let leave: Vec<NodeId> = roster.iter().copied().take(others.len()).collect();
         let stay = roster.iter().copied().skip(others.len());
         let next: BTreeSet<NodeId> = stay.chain(others.iter().map(|(_, id)| *id)).collect();
-        // A node learns from group 0 whose store it has. Every server has that group.
+        // A node learns the identity of its object store from group 0, so it must stay a member of
+        // that group.
         let is_without_store = self.plan.has_store
             && scope.group != 0
             && next.is_disjoint(&self.roster(Scope { group: 0, ..scope }));

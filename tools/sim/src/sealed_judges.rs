@@ -207,7 +207,7 @@ pub fn within_reach(nodes: &[&Node], lastingly: bool) -> Result<(), Broken> {
             .map(|replica| replica.applied.0);
         let applied = applied.max().unwrap_or(0);
         let behind = if lastingly { applied } else { 0 };
-        // A restored state replaces the first entry, which therefore never existed.
+        // A restored snapshot replaces the first entry, which therefore never existed.
         let mut next = 1 + u64::from(first.is_restored());
         while next <= applied {
             let ends = nodes

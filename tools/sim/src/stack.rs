@@ -5,7 +5,7 @@
 //! payer --mail--> gateway (the production coordinator) --streams--> shards with sessions
 //!                    |  mail
 //!                    v
-//!                 services of another region: peering port, resolver, history check
+//!                 services of another region: peering port, resolver, timeline check
 //! ```
 //!
 //! A *payer* is a client of the gateways. The coordinator, the sessions and all rules are the
@@ -14,7 +14,7 @@
 //! worlds run the workload `chains` from seed [`FIRST_SEED`] on.
 //!
 //! From seed [`FIRST_BACKUP_SEED`] on, every cluster also makes a backup with the production
-//! uploader and moment maker. The operator then erases, restores and reconciles clusters
+//! uploader and restore point maker. The operator then erases, restores and reconciles clusters
 //! (`disasters`), and `backup_judge` checks the stores. From seed [`FIRST_RULES_SEED`] on, `officers`
 //! put versions of the rules and freeze accounts.
 //!
@@ -24,8 +24,8 @@
 //! In the last three fifths of each such half, the payers of a region share the production ledger client
 //! (`ledger_client`), and sites go dark.
 //!
-//! From seed [`FIRST_STORE_SEED`] on, only the uploaders and the moment makers run, and `stores` takes
-//! the place of the payers and the operator.
+//! From seed [`FIRST_STORE_SEED`] on, only the uploaders and the restore point makers run, and
+//! `stores` replaces the payers and the operator.
 
 mod backup_judge;
 mod bank;

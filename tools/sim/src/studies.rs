@@ -122,7 +122,7 @@ fn in_quiet_world<T>(
     result
 }
 
-/// A leader that was stopped, and what its successor must surpass.
+/// A group whose leader was stopped, with the time and the term at which that happened.
 struct Vacancy {
     scope: Scope,
     since: u64,
@@ -143,7 +143,8 @@ impl World {
         })
     }
 
-    /// Returns the length of a vacancy once a new leader has committed an entry of its own term.
+    /// Returns the duration of the failover once a new leader has committed an entry of its own
+    /// term.
     fn failover_ns(&self, vacancy: &Vacancy, members: &[usize]) -> Option<u64> {
         let mut replicas =
             (members.iter()).filter_map(|node| self.nodes[*node].replica(vacancy.scope));

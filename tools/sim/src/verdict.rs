@@ -519,7 +519,7 @@ pub enum Broken {
         /// The error message.
         why: String,
     },
-    /// A node returned other entries of a group's history than the committed ones.
+    /// A node returned other entries of a group's archived log than the committed ones.
     #[error("the past is told as it was: {scope}: request {request}: {how}")]
     ToldWrong {
         /// The group in which the violation occurred.

@@ -31,7 +31,7 @@ const BEGUN_NS: u64 = 3 * SECOND;
 const BEHIND_NS: u64 = 30 * SECOND;
 
 /// Checks the entries that were applied after the simulated time `from`, when all faults had ended.
-/// If clock steps were the only fault, it also checks the entries up to the moment when half of the
+/// If clock steps were the only fault, it also checks the entries up to the time when half of the
 /// clocks had been stepped.
 ///
 /// # Errors
@@ -84,7 +84,7 @@ pub(crate) fn judge(world: &World, from: u64) -> Result<(), Broken> {
 }
 
 /// Checks the entries applied `during` a period against clocks that are `ahead_ns` ahead of the
-/// true time. `written` lists the highest time in any entry of the cluster at each moment.
+/// true time. `written` lists the highest time in any entry of the cluster at each instant.
 fn entries(
     scope: Scope,
     group: &BTreeMap<u64, Applied>,

@@ -114,12 +114,12 @@ pub struct World {
     pub(crate) is_calm: bool,
     /// Nodes that may lack what was on their disks.
     pub(crate) suspects: BTreeSet<usize>,
-    /// The suspect nodes whose logs keep the damage permanently.
+    /// The damaged nodes whose logs keep the damage permanently.
     pub(crate) scarred: BTreeSet<usize>,
     /// The clusters that are exempt from further damage, because any good copy in them may be the
     /// last.
     pub(crate) scattered: BTreeSet<usize>,
-    /// Nodes whose knowledge of their losses may be only in their marks.
+    /// Nodes whose knowledge of their losses may be only in their watermarks.
     pub(crate) remembering: BTreeSet<usize>,
     /// The bits that were flipped on the disks of running nodes.
     pub(crate) rotting: Vec<Rotting>,
@@ -705,8 +705,8 @@ impl World {
         own.filter_map(move |node| node.replica(scope))
     }
 
-    /// Checks at the end of a run that the history is unchanged, complete, and readable from the
-    /// object store.
+    /// Checks at the end of a run that the archived log is unchanged, complete, and readable from
+    /// the object store.
     ///
     /// # Errors
     /// Returns the first violation.

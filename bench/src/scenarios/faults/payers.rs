@@ -3,7 +3,7 @@
 //! - A payer belongs to one region and prefers one gateway. If that gateway fails, the payer
 //!   repeats its request in the same session at the next one.
 //! - If a request gets no answer, the payer repeats it from a new session. It also repeats answered
-//!   requests, and sends some new ones from two sessions at the same moment.
+//!   requests, and sends some new ones from two sessions at the same time.
 //! - Some chains end with a transfer that the ledger must refuse.
 
 use crate::basics::clock::Clock;
@@ -174,7 +174,7 @@ impl Payer {
         self.session.is_some()
     }
 
-    /// Sends payments from two sessions at the same moment, through different gateways if possible.
+    /// Sends payments from two sessions at the same time, through different gateways if possible.
     fn send_twice(&mut self, request: Range<usize>) {
         let ports = &self.habits.ports;
         let twin = ports.session((self.habits.node + 1) % ports.gateways.len(), TRIES);

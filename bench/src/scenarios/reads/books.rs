@@ -1,6 +1,6 @@
-//! The books that the reads search, and the payments beside them.
+//! The ledger that the reads search, and the payments beside them.
 //!
-//! The books are as bad for the indexes as books can be. Every transfer debits the same account and
+//! The ledger is the worst case for the indexes. Every transfer debits the same account and
 //! has the same user data, and all amounts have the same magnitude.
 
 use std::sync::atomic::AtomicBool;
@@ -20,14 +20,14 @@ use crate::driver::session::{Session, failed};
 use crate::driver::{Driver, fill};
 use crate::nodes::target::Target;
 
-/// The account that every transfer in the books debits.
+/// The account that every transfer in the ledger debits.
 pub(super) const BUSY_ACCOUNT: u128 = 1;
-/// The `user_data_64` of every transfer in the books.
+/// The `user_data_64` of every transfer in the ledger.
 pub(super) const USER_DATA: u64 = 1;
 /// The amount of every transfer.
 pub(super) const AMOUNT: u128 = 4;
 
-/// A client of the filled books.
+/// A client of the filled ledger.
 pub(super) struct Books<'a> {
     session: Session,
     options: &'a Options,

@@ -52,7 +52,7 @@ pub(super) struct Query {
     results: usize,
 }
 
-/// Returns the worst read of each kind for books of this size.
+/// Returns the worst read of each kind for a ledger of this size.
 pub(super) fn all(accounts: u64, transfers: u64) -> Vec<Query> {
     let query = |name, operation, body: &[u8], results| Query {
         name,

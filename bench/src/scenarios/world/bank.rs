@@ -226,7 +226,7 @@ impl Bank {
         bank.write_maps().map(|()| bank)
     }
 
-    /// Writes the map of every cluster. A restored cluster takes the place of the lost one.
+    /// Writes the map of every cluster. A restored cluster replaces the lost one.
     pub(crate) fn write_maps(&self) -> Result<(), BenchError> {
         self.regions.iter().try_for_each(|region| {
             let mut map = region.map.clone();

@@ -33,7 +33,7 @@ const CONSOLE_PORT: u16 = 9401;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct DemoNode {
-    /// The name by which the user means it: its id, after its region's name if there are several.
+    /// The name by which the user selects it: its id, after its region's name if there are several.
     pub name: String,
     /// The index of its region.
     pub region: usize,
@@ -202,7 +202,7 @@ impl Demo {
         cut.for_each(|at| self.bank.cut(at, true));
     }
 
-    /// Returns the counts of a region's own payments so far, and of its payments abroad.
+    /// Returns the counts of a region's local payments so far, and of those to other regions.
     pub fn tallies(&self, region: usize) -> [Tally; 2] {
         self.traffic.tallies(region)
     }

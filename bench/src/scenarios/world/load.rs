@@ -240,7 +240,8 @@ fn open_accounts(bank: &Bank, at: usize) -> Result<(), BenchError> {
     bank.register(at, 1)?.create(&accounts).map(drop)
 }
 
-/// Repeats a payment until it succeeds, because regions need a moment to connect after their start.
+/// Repeats a payment until it succeeds, because regions need some time to connect after their
+/// start.
 fn meet(bank: &Bank, from: usize, to: usize) -> Result<(), BenchError> {
     let region = &bank.regions[from];
     let client = (2 << 64) + ((from as u128) << 32 | to as u128);

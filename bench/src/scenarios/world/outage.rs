@@ -60,7 +60,7 @@ impl Fates {
 /// The outcomes of the payments that one region's customers scheduled in some period.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct Paid {
-    /// The payments within the region.
+    /// The local payments, which stay within the region.
     pub at_home: Fates,
     /// The payments to other regions.
     pub abroad: Fates,

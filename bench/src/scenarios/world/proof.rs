@@ -67,7 +67,7 @@ fn balance(account: &Account) -> i128 {
     account.credits_posted.get() as i128 - account.debits_posted.get() as i128
 }
 
-/// Checks each payment against the books, which are in the order of the regions.
+/// Checks each payment against the ledgers, which are in the order of the regions.
 fn judge(books: &[Books], payments: &[Payment], loss: Option<&Loss>) -> Vec<String> {
     let mut unmatched = loss.map(|loss| loss.listed.clone()).unwrap_or_default();
     // For each region, the debits and the credits that its suspense account must have.

@@ -45,7 +45,7 @@ pub(super) struct Books {
     posted: u64,
 }
 
-/// Returns the pace of the payments, which begins at this moment.
+/// Returns the pace of the payments, which begins now.
 pub(super) fn steady(clock: Clock) -> Driver {
     Driver::steady(clock, BATCHES_PER_S)
 }
@@ -76,7 +76,7 @@ impl Books {
         })
     }
 
-    /// Returns the same books for another session.
+    /// Returns a client of the same ledger that uses another session.
     pub(super) const fn through(&self, session: Session) -> Self {
         Self { session, ..*self }
     }

@@ -19,7 +19,7 @@ const RESTARTS: usize = 7;
 const FLAGS: &str = "--cold-disk=4GiB --snapshot-after=1GiB --log-keep=2GiB --cold-compression=lz4 \
     --cold-retention=expire:20s --cold-chores-every=10s --cold-grace=60s";
 
-/// The flags that take the place of the first three in a quick run.
+/// The flags that replace the first three in a quick run.
 const QUICK_FLAGS: &str = "--cold-disk=64MiB --snapshot-after=32MiB --log-keep=64MiB";
 
 /// The figures of a stretch of transfers.

@@ -22,10 +22,11 @@ use crate::testbed::{Cluster, PERIOD, poll, report_of, unique_cluster};
 /// The time within which anything that a check waits for must happen.
 const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The age at which a forgetful store loses an object. Its upload has been verified by then.
+/// The age at which a check may delete an object from the store. Its upload has been verified by
+/// then.
 const FORGET_AFTER: Duration = Duration::from_secs(20);
 
-/// A forgetful store keeps the first chapters of every so many.
+/// A store that deletes old history keeps the first chapters of each run of this many.
 pub(super) const KEPT_EVERY: u64 = 512;
 const KEPT: u64 = 16;
 
@@ -139,7 +140,7 @@ impl Site {
         number.unwrap_or(0)
     }
 
-    /// Returns whether a node has everything that was committed a moment ago, and may vote.
+    /// Returns whether a node has everything that was committed just before the call, and may vote.
     pub(super) fn has_caught_up(&self, node: usize, commit: u64) -> bool {
         let group = self.nodes.groups(node).and_then(|mut all| all.pop());
         group.is_some_and(|group| {
@@ -219,7 +220,8 @@ impl Site {
     }
 
     /// Deletes most of the old history from a store in a folder, so that a small disk holds a long
-    /// run. The checks ask only for rows that are kept. The names are those of `docs/internals/formats-backup.md`.
+    /// run. The checks read only rows that are kept. The names are those of
+    /// `docs/internals/formats-backup.md`.
     pub(super) fn forget(&self) {
         let Location::Folder(store) = &self.store.location else {
             return;

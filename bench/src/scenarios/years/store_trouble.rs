@@ -13,7 +13,7 @@ use crate::driver::session::{TIMEOUT, failed};
 /// The flags of a node that keeps as little as possible on its disk.
 pub(super) const SMALL_DISK: &str = "--cold-disk=0 --snapshot-after=64MiB --log-keep=128MiB";
 
-/// Fills the books, waits until their first half is only in the store, and empties the node's cache.
+/// Fills the ledger, waits until its first half is only in the store, and empties the node's cache.
 fn age(run: &Run<'_>, site: &mut Site) -> Result<Books, BenchError> {
     site.found(&[])?;
     let mut books = Books::open(site.session()?, false)?;

@@ -35,7 +35,7 @@ pub(super) enum Repair {
     Accepting { node: usize, at: u64 },
     /// These nodes get new disks next, each when the one before has recovered.
     Replacing(Vec<usize>),
-    /// A copy runs in the place of this node's folder.
+    /// A copy runs instead of this node's folder.
     StandingIn(Original),
 }
 

@@ -1,4 +1,4 @@
-//! A copy of a stopped node's folder that runs in its place, until the original is started again.
+//! A copy of a stopped node's folder that runs instead of it, until the original is started again.
 //!
 //! The original then lacks entries that were acknowledged under its node's number, although its disk
 //! shows no sign of a loss. The leader must send it those entries again.
@@ -92,7 +92,7 @@ impl World {
         true
     }
 
-    /// Holds leaders to their match indexes again, once they have had time to correct them.
+    /// Resumes the check of the leaders' match indexes, once they have had time to correct them.
     pub(super) fn step_stand_ins(&mut self) {
         let (now, nodes) = (self.now, &self.nodes);
         for (node, until) in &mut self.actions.returned {

@@ -1,8 +1,8 @@
 //! The twin of a group's ledger, which applies the same entries and keeps its whole history in
 //! memory.
 //!
-//! A replica with a horizon must give the twin's replies and have its digests. The other judges look
-//! into the twin, because a replica cannot read its old history without waiting.
+//! A replica with a horizon must give the twin's replies and have its digests. The other checkers
+//! read the twin, because a replica cannot read its old history without waiting.
 
 use std::fmt;
 
@@ -18,7 +18,7 @@ use super::{Chronicle, Hashes};
 use crate::machine::{Machine, Model};
 use crate::verdict::{Broken, Scope};
 
-/// One entry of a group's history.
+/// One applied entry of a group's log.
 #[derive(Clone)]
 struct Step {
     index: Index,
@@ -35,17 +35,17 @@ struct Step {
 pub(super) struct Origin {
     pub(super) model: Model,
     pub(super) group: u64,
-    /// The number of groups, if the state machine is told it.
+    /// The number of groups, if the state machine is configured with it.
     pub(super) groups: Option<u64>,
 }
 
 pub(super) struct Twin {
     origin: Origin,
     machine: Machine,
-    /// The entries of the cluster's predecessors up to their cuts.
+    /// The entries of the cluster's predecessors up to the last one that was restored.
     inherited: Vec<Step>,
     steps: Vec<Step>,
-    /// True once the group has given up rows, after which nothing is compared.
+    /// True once the group has accepted a loss of rows, after which nothing is compared.
     has_ended: bool,
 }
 
@@ -168,7 +168,8 @@ impl Chronicle {
         reply: &[u8],
     ) {
         let (inner, mut own) = (&mut *self.0.borrow_mut(), Vec::new());
-        // A replica knows only the marks that it has applied since its start, and its own losses.
+        // A replica knows only the backup barriers that it has applied since its start, and its own
+        // losses.
         let is_local = matches!(operation, GET_MARKS | GET_LOST_ROWS);
         let is_comparable = |twin: &&Twin| twin.last().0 == index && !is_local;
         if let Some(twin) = inner.twins.get(&scope).filter(is_comparable) {

@@ -47,8 +47,8 @@ impl SimObjectStore {
         Vec::from_iter(names.filter_map(|name| StateName::parse(group, name)))
     }
 
-    /// Records a group's last stored entry if the store has neither a moment nor a state of the
-    /// group. No backup needs that log yet, so it may expire by its age alone.
+    /// Records a group's last stored entry if the store has neither a restore point nor a stored
+    /// snapshot of the group. No backup needs that log yet, so it may expire by its age alone.
     pub(super) fn note_if_before_backup(&self, group: u64, last: u64) {
         let expires = !matches!(self.policy(), Policy::Keep);
         if expires && self.states(group).is_empty() && self.moments().is_empty() {
@@ -74,7 +74,7 @@ impl SimObjectStore {
         last.map_or(0, |(_, last)| *last)
     }
 
-    /// Returns the times of the moments that the store has, newest first.
+    /// Returns the times of the restore points that the store has, newest first.
     pub(crate) fn moments(&self) -> Vec<u64> {
         let inner = self.0.borrow();
         let names = inner.store.objects().map(|(name, _)| name);
@@ -82,7 +82,8 @@ impl SimObjectStore {
         names.filter_map(name::time_of_moment).collect()
     }
 
-    /// Returns whether the store has a file of a group's history. No file here has a second block.
+    /// Returns whether the store has a file of a group's old history. No file here has a second
+    /// block.
     pub(crate) fn has_old_file(&self, group: u64, file: u64) -> bool {
         let inner = self.0.borrow();
         inner.store.has(&name::history_block(group, file, 0, 0))

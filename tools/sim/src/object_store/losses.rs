@@ -3,7 +3,7 @@
 //!
 //! - A hidden object is missing until it is revealed, unless its name was taken meanwhile.
 //! - An unmounted store fails for the connections that have used it, as the production client of a
-//!   folder does. To new connections it is an empty place, whose objects vanish at the next mount.
+//!   folder does. To new connections it is an empty store, whose objects vanish at the next mount.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -27,13 +27,13 @@ const JUDGED_WITHIN_NS: u64 = 200 * MILLISECOND;
 pub(super) struct Losses {
     pub(super) keys: Rc<RefCell<KeyRing>>,
     pub(super) hidden: BTreeMap<String, Bytes>,
-    /// The real store, while an empty place stands in for it.
+    /// The real store, while an empty store stands in for it.
     pub(super) unmounted: Option<Memory>,
     /// The time of each node's last read of each object of old history, and the object at that time.
     pub(super) reads: BTreeMap<(usize, String), (u64, Bytes)>,
     /// The objects of old history that were deleted since the judge last looked.
     pub(super) deleted: Vec<(String, Bytes)>,
-    /// The name of the first object that was created or deleted since the judge last asked.
+    /// The name of the first object that was created or deleted since the checker last looked.
     pub(super) changed: Option<String>,
     pub(super) decoded: Decoded,
 }

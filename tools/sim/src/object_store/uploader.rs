@@ -40,7 +40,7 @@ struct Thread {
     refusal: Option<(u64, Arc<str>)>,
     chance: Chance,
     inboxes: Vec<Inbox>,
-    /// The groups whose leaders have asked for chores since the last turn.
+    /// The groups whose leaders have requested store maintenance since the last turn.
     tended: Vec<u64>,
     /// True if a core has sent something since the last turn.
     is_woken: bool,
@@ -78,7 +78,7 @@ impl NodeUploader {
         })))
     }
 
-    /// Returns the node's knowledge of its store, which its moment maker shares.
+    /// Returns the node's knowledge of its store, which its restore point maker shares.
     pub(crate) fn expectation(&self) -> Expectation {
         self.0.borrow().expectation.clone()
     }

@@ -1,10 +1,11 @@
 //! Checks the backups against the applied log.
 //!
-//! - Every moment can be restored as soon as it is stored, and for as long as retention keeps its
-//!   time. So can every time that the catalog has listed.
+//! - Every restore point can be restored as soon as it is stored, and for as long as retention
+//!   keeps its time. So can every time that the catalog has listed.
 //! - A restored group is the group as it was after one of its entries. No entry up to that one began
 //!   after the restored time, and every later change ended after that time. The only exception is a
-//!   change of an idle group that a slow clock has dated back into a moment that was already made.
+//!   change of an idle group that a slow clock has dated back into a restore point that was already
+//!   made.
 //! - A payment within the cluster is absent, or whole once the resolvers have ended it.
 //! - A restore only reads the store.
 //! - After the faults have ended, the backup catches up with every change.
@@ -37,8 +38,8 @@ use crate::world::World;
 const ENTRY_NS: u64 = MILLISECOND / 10;
 /// On average, a store is audited in one of this many turns of the operator.
 const AUDIT_ONE_IN: u64 = 25;
-/// The longest time in which the store may get neither more of the payers' changes nor a moment with
-/// all of them. A request to the store may back off for half of it.
+/// The longest time in which the store may get neither more of the payers' changes nor a restore
+/// point with all of them. A request to the store may back off for half of it.
 const RESUMED_NS: u64 = 60 * SECOND;
 
 const KEPT: &str = "kept times can be restored";
@@ -50,7 +51,7 @@ pub(super) fn broken(promise: &str, cluster: usize, how: impl Display) -> Broken
 }
 
 /// The periods that each cluster's store has promised, each as its first and its last time. They are
-/// the moments, and the periods that the catalog has listed.
+/// the restore points, and the periods that the catalog has listed.
 #[derive(Default)]
 pub(super) struct Backups(BTreeMap<usize, BTreeSet<(u64, u64)>>);
 
@@ -62,7 +63,7 @@ impl Backups {
 }
 
 impl Stack {
-    /// Checks the moments that are new, and sometimes audits a store.
+    /// Checks the restore points that are new, and sometimes audits a store.
     pub(super) fn judge_backups(&mut self, world: &World) -> Result<(), Broken> {
         for cluster in 0..world.plan.asked.topology.clusters.len() {
             let store = world.backup_of(cluster);
@@ -218,8 +219,8 @@ impl World {
             .clamp(first, last)
     }
 
-    /// Checks that the store has the objects of a moment, and that the log up to its marks contains
-    /// every change up to its time.
+    /// Checks that the store has the objects of a restore point, and that the log up to its
+    /// barriers contains every change up to its time.
     fn judge_moment(&self, cluster: usize, time: u64) -> Result<(), Broken> {
         let store = self.backup_of(cluster);
         let route = store.inspect(async |store| catalog::route(store, Some(time)).await);
@@ -263,8 +264,8 @@ impl World {
         Ok(())
     }
 
-    /// Returns the simulated time by which a moment's marks were applied, and a group had reached the
-    /// moment's time. The maker has read the idle groups after that.
+    /// Returns the simulated time by which a restore point's barriers were applied, and a group had
+    /// reached the restore point's time. The maker has read the idle groups after that.
     fn made_at(&self, cluster: usize, moment: &StoredMoment) -> u64 {
         let (mut marked_at, mut reached_at) = (0, u64::MAX);
         for (group, mark) in (0..).zip(moment.marks()) {
@@ -277,7 +278,7 @@ impl World {
         marked_at.max(reached_at)
     }
 
-    /// Waits until every store has a moment with all changes so far, and audits the stores.
+    /// Waits until every store has a restore point with all changes so far, and audits the stores.
     pub(super) fn judge_last_moments(&mut self) -> Result<(), Broken> {
         let changes = Vec::from_iter(self.scopes().map(|it| (it, self.last_change(it))));
         let (mut until, mut backlog) = (0, u64::MAX);
@@ -315,7 +316,7 @@ impl World {
         })
     }
 
-    /// Returns whether the newest moment includes a group's entry with this index and time.
+    /// Returns whether the newest restore point includes a group's entry with this index and time.
     pub(super) fn has_moment_after(&self, scope: Scope, index: u64, time: u64) -> bool {
         let store = self.backup_of(scope.cluster);
         let newest = store.moments().first().copied();

@@ -1,5 +1,5 @@
-//! A client of one cluster's groups, through which the moment maker and a reconciliation send their
-//! requests. It stands in for `engine::Client`.
+//! A client of one cluster's groups, through which the restore point maker and a reconciliation
+//! send their requests. It stands in for `engine::Client`.
 
 use std::collections::BTreeMap;
 
@@ -30,10 +30,10 @@ pub(super) struct Caller {
     wires: Wires,
     members: usize,
     cores: u16,
-    /// The node that is asked next, by group.
+    /// The node that gets the next request, by group.
     leaders: BTreeMap<u64, usize>,
     calls: BTreeMap<u64, Call>,
-    /// The factor by which both times are longer.
+    /// The factor by which both timeouts are multiplied.
     pub(super) patience: u64,
 }
 

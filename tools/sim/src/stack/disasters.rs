@@ -45,13 +45,13 @@ pub(super) struct Disasters {
     pub(super) report: Option<Report>,
 }
 
-/// One attempt to restore all nodes of an erased cluster, or the one node of a trial.
+/// One attempt to restore all nodes of an erased cluster, or the one node of a trial restore.
 struct Restore {
     runner: Runner<Reader>,
     procedure: Procedure<'static, Result<Vec<Restored>, String>>,
     /// The files of each core of each node, which outlast the attempt.
     stores: Vec<Vec<MemoryStore>>,
-    /// The time that was asked for, or that of the newest moment when the attempt began.
+    /// The time that was requested, or that of the newest restore point when the attempt began.
     time: u64,
     /// The number of faults that the store had injected by then.
     faults: u64,
@@ -100,8 +100,8 @@ impl Stack {
         self.begin_restore(world, cluster, stores.collect())
     }
 
-    /// Begins to restore the newest moment or a random time. The first node finds the exact time,
-    /// and the others then restore that one at once.
+    /// Begins to restore the newest restore point or a random time. The first node finds the exact
+    /// time, and the others then restore that one at once.
     fn begin_restore(
         &mut self,
         world: &World,
@@ -187,9 +187,9 @@ impl Stack {
         let states =
             |node: &Restored| Vec::from_iter(node.groups.iter().map(|it| it.manifest.digest));
         if let Some(other) = nodes.iter().find(|one| states(one) != states(&nodes[0])) {
-            // A moment that a dead node was still uploading can arrive between two nodes' restores.
-            // It may add an entry that a leader with a slow clock dated before the restored time.
-            // In production such nodes refuse each other (decision 185).
+            // A restore point that a dead node was still uploading can arrive between two nodes'
+            // restores. It may add an entry that a leader with a slow clock dated before the
+            // restored time. In production such nodes refuse each other (decision 185).
             return match other.route.moment.time() == nodes[0].route.moment.time() {
                 true => Err(broken("a restore is exact", cluster, "two nodes differ")),
                 false => self.repeat_restore(world, cluster, restore),
@@ -202,7 +202,7 @@ impl Stack {
         Ok(())
     }
 
-    /// Begins an erased cluster's restore again. A trial is given up.
+    /// Begins an erased cluster's restore again. A trial restore is given up.
     fn repeat_restore(
         &mut self,
         world: &mut World,

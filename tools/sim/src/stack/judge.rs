@@ -121,7 +121,7 @@ impl Payments {
     }
 
     /// Returns the pending transfers of the latest payment from the region `home` that leaves some.
-    /// Those that are in the books have their timestamps.
+    /// Those that are in the ledger have their timestamps.
     pub(super) fn pendings(&self, world: &World, home: usize) -> Events {
         let left = |events: &Events| -> Events {
             let is_left = |(_, event): &&(Scope, Transfer)| {
@@ -267,7 +267,7 @@ impl Payments {
         Ok(())
     }
 
-    /// Returns the payments whose transfers are all in the books.
+    /// Returns the payments whose transfers are all in the ledgers.
     pub(super) fn complete(&self, world: &World) -> BTreeSet<usize> {
         let is_complete = |number: &usize| {
             self.all[*number]
@@ -357,7 +357,7 @@ impl Payment {
             .count()
     }
 
-    /// Compares the answers with the books at the end.
+    /// Compares the answers with the ledgers at the end.
     fn judge(&self, world: &World, number: usize) -> Result<(), Broken> {
         let kept = self
             .events

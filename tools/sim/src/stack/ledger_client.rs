@@ -1,7 +1,7 @@
 //! The payers of a region as callers of one ledger client, like the senders of a node's HTTP API.
 //!
 //! - The client's production [`Dispatcher`] joins their calls, and sends them to the gateways.
-//! - A caller that waits often gives up and repeats its call, as the status 504 asks it to.
+//! - A caller that waits often gives up and repeats its call, as the status 504 requires.
 //! - A *bystander* keeps sending a transfer that depends on nothing. Without faults it must be answered
 //!   within [`BYSTANDER_NS`], whatever the other callers send, repeat or wait for.
 //! - All calls are valid, so the only true HTTP status for one without results is 504, "outcome unknown".

@@ -97,7 +97,7 @@ impl Mail {
     }
 
     /// Schedules an actor's turn at the time `at`, unless one is already scheduled by then. In that
-    /// case the actor must ask again during the earlier turn.
+    /// case the actor must schedule it again during the earlier turn.
     pub(super) fn wake_by(&mut self, actor: Actor, at: u64) {
         let mut earlier = self.due.iter().take_while(|(due_at, _)| *due_at <= at);
         if !earlier.any(|(_, other)| *other == actor) {

@@ -16,8 +16,9 @@ use crate::world::World;
 
 const PROMISE: &str = "a running node takes correct maps, and no others";
 
-/// Draws the routes that a node's survey might find. Nodes differ in them, as noise lets them do. A survey
-/// chooses no decider that is down, which the first one is in worlds without faults.
+/// Draws the routes that a node's survey might find. They differ between nodes, as measurement
+/// noise makes them do. A survey chooses no decider that is down, which the first one is in worlds
+/// without faults.
 pub(super) fn routes(world: &World, map: &Regions, chance: &mut Chance) -> Routes {
     let deciders = Vec::from_iter(map.all.iter().filter(|region| region.decides));
     let Some(last) = deciders.last().filter(|_| world.plan.has_routes()) else {

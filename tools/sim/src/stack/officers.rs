@@ -53,7 +53,7 @@ pub(super) fn sites_demanded(plan: &Plan) -> usize {
 /// Returns the name of a node's site.
 pub(crate) fn site(plan: &Plan, node: NodeId) -> String {
     match plan.asked.faults.is_empty() {
-        // The exile must have a site of its own.
+        // The node that may be forbidden must have a site of its own.
         true => format!("site {}", node.0),
         false => format!("site {}", node.0.max(4 - sites_demanded(plan) as u32)),
     }

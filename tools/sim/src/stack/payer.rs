@@ -3,7 +3,7 @@
 //! - It sends a request to one or two gateways, and resends it to others until it is answered.
 //! - In worlds with faults it occasionally abandons its session, and repeats the unanswered
 //!   payments from a new one.
-//! - It repeats earlier payments, and payments that another client is sending at the same moment.
+//! - It repeats earlier payments, and payments that another client is sending at the same time.
 
 use bytes::Bytes;
 use ledger::account::Account;

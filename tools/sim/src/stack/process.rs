@@ -80,7 +80,7 @@ impl Process {
         process
     }
 
-    /// Takes a new map unless the production rule finds harm in it.
+    /// Takes a new map unless the production check refuses it.
     pub(super) fn offer_map(
         &mut self,
         world: &World,

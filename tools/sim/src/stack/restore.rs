@@ -60,8 +60,8 @@ impl Restorer {
         }
     }
 
-    /// Restores the cluster as of the time `at`, or of the newest moment. Each core's files go into
-    /// its own element of `stores`.
+    /// Restores the cluster as of the time `at`, or of the newest restore point. Each core's files
+    /// go into its own element of `stores`.
     pub(super) async fn restore(
         &self,
         store: &Store,

@@ -1,5 +1,5 @@
-//! The production moment maker, which a node runs from the time at which it leads group 0 until it
-//! knows another leader.
+//! The production maker of restore points, which a node runs from the time at which it leads group
+//! 0 until it knows another leader.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -22,7 +22,7 @@ use crate::world::World;
 /// that long even if no fault hides the new leader.
 const LOOK_NS: u64 = 500 * MILLISECOND;
 
-/// The thread of one process that makes moments.
+/// The thread of one process that makes restore points.
 #[derive(Default)]
 pub(super) struct Moments {
     look_at: u64,
@@ -65,7 +65,7 @@ impl Maker {
     fn new(world: &World, node: &Node) -> Self {
         let (object_store, mut source) = (node.backup(), Source::default());
         (source.cluster, source.cores) = (node.cluster_number, world.plan.cores.into());
-        // The periods are short enough for several states and removals within a run.
+        // The periods are short enough for several stored snapshots and removals within a run.
         let mut chance = Chance::named(world.plan.seed, "moments");
         let mut settings = Settings::new(source, node.groups);
         settings.every = chance.pick(&[300, 600, 1_000]) * MILLISECOND;

@@ -10,7 +10,7 @@ use wal::archive::memory::MemoryStore;
 
 use crate::stack::MILLISECOND;
 
-/// The number of rounds of orders after which a read counts as stuck.
+/// The number of rounds of storage commands after which a read counts as stuck.
 const ROUNDS_MAX: usize = 20_000;
 
 /// Returns the reply to a read, or `None` if the disk lacks something that it needs.
@@ -31,7 +31,7 @@ pub(super) fn read(
             return Some(reply);
         }
         let old = machine.old_history_mut()?;
-        // A keeper pauses if it finds the progress that an interrupted restore has left.
+        // Volume maintenance pauses if it finds the progress that an interrupted restore has left.
         conditions.now += MILLISECOND;
         old.advance(&conditions, &mut orders);
         for (token, file, order) in orders.drain(..) {

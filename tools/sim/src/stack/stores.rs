@@ -47,7 +47,7 @@ pub(crate) const CLIENTS: usize = 3;
 
 /// The time between two steps of the load, the faults and the check of removals.
 const STEP_NS: u64 = 100 * MILLISECOND;
-/// The time between two looks of somebody who waits for something.
+/// The interval at which a wait polls its condition.
 const LOOK_NS: u64 = 500 * MILLISECOND;
 /// The time after the last fault within which the cluster must have noticed and repaired everything.
 /// A request to the store may back off for half a minute.
@@ -112,7 +112,7 @@ struct Run<'a> {
     chance: Chance,
     /// The store that the operator means all nodes to have.
     store: SimObjectStore,
-    /// A store of another history that some node was given.
+    /// A store of another timeline that some node was given.
     foreign: Option<SimObjectStore>,
     load: Load,
     faults: Faults,

@@ -102,7 +102,7 @@ const HORIZON_RATE: u64 = 40;
 pub(crate) fn cache_bytes(seed: u64) -> usize {
     let place = seed % (HORIZON_WORLDS.len() + HORIZON_BANKS.len()) as u64;
     let least = match HORIZON_WORLDS.get(place as usize) {
-        // These histories are longer, and a larger cache lets a reader ask for more pages at once.
+        // These histories are longer, and a larger cache lets a reader request more pages at once.
         _ if seed >= super::FIRST_RULES_SEED => return 8 << 20,
         Some((2.., ..)) => 1 << 20,
         _ => 128 << 10,

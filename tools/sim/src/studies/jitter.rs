@@ -52,9 +52,9 @@ pub struct Figures {
     pub scale_ms: u64,
     /// The minutes in which elections were counted.
     pub minutes: u64,
-    /// The elections in that time, including those that a leader asked for.
+    /// The elections in that time, including those that a leadership transfer started.
     pub elections: u64,
-    /// The times in which a leader asked for one.
+    /// The number of leadership transfers.
     pub handovers: u64,
     /// The failover after a leader's process was killed, which closes its connections.
     pub after_kill: Times,

@@ -1,8 +1,8 @@
 //! The study of a bank with 100 data centres in 20 countries.
 //!
 //! The clusters of a map are repeated until they have enough nodes. After a quiet time under load, the
-//! leaders of all clusters lose their power at the same moment. The run then ends like any other, with
-//! recovery and the final checks.
+//! leaders of all clusters lose their power at the same time. The run then ends like any other,
+//! with recovery and the final checks.
 
 use serde::Serialize;
 

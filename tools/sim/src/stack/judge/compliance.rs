@@ -2,7 +2,7 @@
 //!
 //! - Every version was signed by two approvers, and all groups of a region end with the same one.
 //! - No total is exceeded, no frozen account pays, and no client pays without the right.
-//! - No forbidden transfer reaches another region, and the home region has every one that does.
+//! - No forbidden transfer reaches another region, and the payer's region has every one that does.
 //! - No answer leaves before enough sites have its entry, and a forbidden node receives none.
 //! - A refusal by a rule has an explanation, which no third region learns.
 //!
@@ -39,8 +39,9 @@ use crate::world::World;
 pub(super) struct Compliance {
     /// For each region, the time since which all its groups have had rules in force.
     ruled_since: BTreeMap<usize, u64>,
-    /// For each group whose nodes all know a version that forbids the exile, its number and the term,
-    /// and the end of the log at that time. In another term the exile may have led and written entries.
+    /// For each group whose nodes all know a version that forbids the node `EXILE`: its number, the
+    /// term, and the end of the log at that time. In another term that node may have led and
+    /// written entries.
     exiled: BTreeMap<Scope, ((u64, Option<Term>), u64)>,
 }
 
@@ -261,7 +262,8 @@ impl Payments {
         Ok(())
     }
 
-    /// Checks that another region has told a group of a rule's refusal only if the transfer was its region's.
+    /// Checks that another region has notified a group of a rule's refusal only if the transfer was
+    /// its region's.
     fn judge_causes(&self, world: &World, scope: Scope) -> Result<(), Broken> {
         let (mut payments, refused) = (
             BTreeMap::new(),

@@ -2,8 +2,8 @@
 //!
 //! - No account is overdrawn, and every change is one that a client or a reconciliation has caused.
 //! - A refusal for a balance, a closed account or a missing pending transfer is true of the posted
-//!   books at some point between the request and its spent id. So no transfer is refused because of
-//!   a chain that is voided later, or for want of what its own chain pays in.
+//!   balances at some point between the request and its spent id. So no transfer is refused because
+//!   of a chain that is voided later, or for want of what its own chain pays in.
 //! - A chain sees the effects of all earlier chains of its request, and its rows follow theirs.
 //! - A failed chain spends only the id of the transfer that its answer blames.
 //!
@@ -236,7 +236,7 @@ impl Payments {
         }
     }
 
-    /// Checks that a payer was told of each id that a group of its region has spent.
+    /// Checks that a payer was notified of each id that a group of its region has spent.
     fn judge_spent_ids(&self, scope: Scope, journal: &Journal) -> Result<(), Broken> {
         let (mut told, mut checked) = (BTreeSet::new(), BTreeMap::new());
         for request in &self.requests.all {

@@ -1,10 +1,11 @@
-//! Checks the payments in restored ledgers, and the books of all regions after a reconciliation.
+//! Checks the payments in restored ledgers, and the ledgers of all regions after a reconciliation.
 //!
-//! - A restore halves no payment within one cluster.
+//! - A restore leaves no payment within one cluster partial.
 //! - A payment between regions is whole or absent everywhere, or the last reconciliation lists it as
 //!   partial. It is partial only if a part was lost, and never because a part was voided.
-//! - No part of a posted payment is voided, unless the decider or the gate has lost its own transfers. A
-//!   second restore can then bring back a reservation, which follows the tombstone there.
+//! - No part of a posted payment is voided, unless the decider or the home group has lost its own
+//!   transfers. A second restore can then bring back a reservation, which follows the tombstone
+//!   there.
 //! - Every two regions record the same debts with each other, and none reports a loss any more.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -117,7 +118,7 @@ fn has(ledgers: &[Sessions<Ledger>], scope: Scope, event: &Transfer) -> bool {
 }
 
 impl Stack {
-    /// Checks the books of a world with backups, when all restores and payments have ended.
+    /// Checks the ledgers of a world with backups, when all restores and payments have ended.
     pub(super) fn judge_settlement(&self, world: &World) -> Result<(), Broken> {
         let report = self.disasters.report.clone().unwrap_or_default();
         if !report.is_settled() {

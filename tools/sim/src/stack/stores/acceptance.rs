@@ -1,7 +1,8 @@
 //! The operator's acceptance of lost rows, as `quorate backup accept-loss` carries it out, and its checks.
 //!
 //! - Every stretch of rows that a leader offers to give up has a chapter that nobody has.
-//! - An old transfer is missed by a lookup or paid again only if such a stretch has its id and its time.
+//! - An old transfer is missed by a lookup or created again only if such a stretch has its id and
+//!   its time.
 
 use ledger::instruction::operation::{ACCEPT_LOSS, GET_LOST_ROWS};
 use ledger::lost_rows::{LossReport, LostRows};
@@ -48,7 +49,7 @@ impl Run<'_> {
             .filter(move |loss| loss.first < first + (1 << bits) && loss.end > first)
     }
 
-    /// Gives up the rows that a group's leader has not found, and then asks for some of them.
+    /// Gives up the rows that a group's leader has not found, and then reads some of them.
     pub(super) fn accept_loss(&mut self, group: u64) -> Result<(), Broken> {
         let (end, mut offered) = (self.world.now + SETTLED_NS, Vec::<LostRows>::new());
         while offered.is_empty() || self.ask(group, ACCEPT_LOSS, offered.as_bytes())?.is_none() {

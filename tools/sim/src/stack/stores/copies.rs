@@ -3,9 +3,10 @@
 //! - A node removes a chapter of old history only while its own store has an intact copy that the
 //!   keys open. A fault that strikes after the node has just read that copy is not the node's act.
 //! - No node deletes the store's last intact copy of a chapter.
-//! - No node changes the store of another history.
+//! - No node changes the store of another timeline.
 //!
-//! A chapter's true content is what the first disk had. Nothing here asks the product what it believes.
+//! A chapter's true content is what the first disk had. No check here relies on the product's own
+//! reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -275,7 +275,7 @@ impl Run<'_> {
         }
     }
 
-    /// Restores this time or the newest moment, and checks the digests and every chapter.
+    /// Restores this time or the newest restore point, and checks the digests and every chapter.
     fn judge_restore(&self, time: Option<u64>) -> Result<(), Broken> {
         let (restorer, disks) = (Restorer::new(self.world, 0), empty_stores(1));
         let restored = self

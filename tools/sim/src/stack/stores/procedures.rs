@@ -1,8 +1,8 @@
-//! The procedures and the slips of the operator in a world whose store loses objects.
+//! The procedures and the mistakes of the operator in a world whose store loses objects.
 //!
 //! The operator destroys a key or a store only when Quorate says that this is safe, so a row that is
-//! lost in this way counts against Quorate. After a slip the faults end, and health is checked before
-//! the operator puts the settings right.
+//! lost in this way counts against Quorate. After a mistake the faults end, and health is checked
+//! before the operator puts the settings right.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -32,7 +32,7 @@ pub(super) enum Procedure {
     MoveStore,
     /// Gives one node an empty store.
     GiveEmptyStore,
-    /// Gives nodes the store of another history with the same cluster number.
+    /// Gives nodes the store of another timeline with the same cluster number.
     GiveUsedStore,
     /// Starts nodes without a store.
     DropStore,
@@ -158,7 +158,7 @@ impl Run<'_> {
         self.restart(nodes, |node| node.object_store = Some(right.clone()))
     }
 
-    /// Returns the store of a forerunner, which had the same cluster number.
+    /// Returns the store of an earlier cluster, which had the same cluster number.
     fn used_store(&mut self) -> Result<SimObjectStore, Broken> {
         if self.foreign.is_none() {
             let mut plan = self.world.plan.clone();

@@ -32,8 +32,8 @@ impl Run<'_> {
             && rows >= (chapter + 1) * SMALL_CHAPTER_ROWS as u64
     }
 
-    /// Returns whether a restore can do without this chapter. If its base still has it, that
-    /// takes an older base, and so the whole log from there on.
+    /// Returns whether a restore can do without this chapter. If its base snapshot still has it,
+    /// that takes an older base snapshot, and so the whole log from there on.
     pub(super) fn is_restorable_without(&self, group: u64, chapter: u64) -> bool {
         let (last, _) = self.world.last_change(Scope { cluster: 0, group });
         let first_in_state = self.store.inspect(async |store| {
