@@ -108,10 +108,7 @@ impl Inquiry<'_> {
         let node = control.node();
         let bulk = parts.len() * ROWS * ID_SIZE;
         let found = ask(control, group, LOOKUP_TRANSFERS, bulk, fill)?;
-        let mut rows = records_of::<Transfer>(found)
-            .map_err(|fault| BenchError::Protocol { node, fault })?
-            .iter()
-            .peekable();
+        let mut rows = records_of::<Transfer>(node, found)?;
         for part in parts {
             let found = ids(part).map(|id| rows.next_if(|row| row.id.get() == id));
             for row in found.into_iter().flatten() {

@@ -19,7 +19,9 @@ use ledger::audit::Audit;
 use ledger::id_index::id_hash;
 use ledger::instruction::operation::{AUDIT, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS};
 use net::request::{Consistency, Status};
+use std::iter::Peekable;
 use std::mem::discriminant;
+use std::slice::Iter;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use zerocopy::{FromBytes, Immutable, KnownLayout, Unaligned};
 
@@ -166,10 +168,7 @@ impl Inquiry<'_> {
             expected.len() * ID_SIZE,
             fill,
         )?;
-        let mut records = records_of::<[u8; RECORD_SIZE]>(records)
-            .map_err(|fault| BenchError::Protocol { node, fault })?
-            .iter()
-            .peekable();
+        let mut records = records_of::<[u8; RECORD_SIZE]>(node, records)?;
         for expected in expected.drain(..) {
             let id = self.workload.transfer_id(expected.key, expected.position);
             let record = records.next_if(|record| record[..ID_SIZE] == id.to_le_bytes());
@@ -257,10 +256,7 @@ impl Inquiry<'_> {
                 }
             };
             let records = ask(control, group, LOOKUP_ACCOUNTS, part.len() * ID_SIZE, fill)?;
-            let mut records = records_of::<[u8; RECORD_SIZE]>(records)
-                .map_err(|fault| BenchError::Protocol { node, fault })?
-                .iter()
-                .peekable();
+            let mut records = records_of::<[u8; RECORD_SIZE]>(node, records)?;
             for (account, &(debits, credits)) in (from..).zip(part) {
                 let id = account_id(group, account).to_le_bytes();
                 let record = records.next_if(|record| record[..ID_SIZE] == id);
@@ -362,7 +358,8 @@ pub(crate) fn ask(
         operation,
         consistency: Consistency::Local,
     };
-    let ticker = Ticker::every(RETRY_NS)?;
+    let (ticker, node, what) = (Ticker::every(RETRY_NS)?, control.node(), "a local read");
+    let refused = |status| BenchError::Refused { node, what, status };
     for _ in 0..RETRIES_MAX {
         let reply = control.ask(question, bulk, &fill)?;
         match reply.status {
@@ -370,30 +367,21 @@ pub(crate) fn ask(
             Status::Busy | Status::Unavailable => {
                 ticker.wait();
             }
-            status => {
-                return Err(BenchError::Refused {
-                    node: control.node(),
-                    what: "a local read",
-                    status,
-                });
-            }
+            status => return Err(refused(status)),
         }
     }
-    Err(BenchError::Refused {
-        node: control.node(),
-        what: "a local read",
-        status: Status::Busy,
-    })
+    Err(refused(Status::Busy))
 }
 
-/// Interprets the body of a reply as a slice of records.
+/// Iterates over the records in the body of a reply from the node with this id.
 pub(crate) fn records_of<T: FromBytes + Immutable + KnownLayout + Unaligned>(
+    node: u32,
     records: &[u8],
-) -> Result<&[T], ProtocolFault> {
-    <[T]>::ref_from_bytes(records).map_err(|_| ProtocolFault::Length {
-        found: records.len(),
-        wanted: records.len() / RECORD_SIZE * RECORD_SIZE,
-    })
+) -> Result<Peekable<Iter<'_, T>>, BenchError> {
+    let (found, wanted) = (records.len(), records.len() / RECORD_SIZE * RECORD_SIZE);
+    let fault = ProtocolFault::Length { found, wanted };
+    let all = <[T]>::ref_from_bytes(records).map_err(|_| BenchError::Protocol { node, fault })?;
+    Ok(all.iter().peekable())
 }
 
 /// Returns whether an account has these posted debits and credits, and no pending amounts.

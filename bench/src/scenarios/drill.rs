@@ -2,7 +2,7 @@
 //!
 //! | drill | the cluster under load | restored |
 //! |---|---|---|
-//! | `erase` | loses all nodes and all disks at once | the newest restore point, and the restore is timed |
+//! | `erase` | loses all nodes and all disks at once | the newest restore point, timed |
 //! | `travel` | has nodes killed and its store taken away | random times, beside the running cluster |
 //!
 //! - The clusters are restored with the command that an operator would type.

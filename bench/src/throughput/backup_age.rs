@@ -25,7 +25,7 @@ const IDLE: Duration = Duration::from_secs(60);
 /// The interval at which the ages of a period are evaluated, in nanoseconds.
 const STEP_NS: usize = 10_000_000;
 
-/// The age of the newest restorable restore point during a load.
+/// The age of the newest restore point during a load.
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
 pub struct BackupAge {

@@ -21,7 +21,6 @@ use crate::faults::{Kind, Undo};
 use crate::health_judge::HealthJudge;
 use crate::machine::Workload;
 use crate::node::Ending;
-use crate::trace::{What, Who};
 use crate::verdict::Broken;
 use crate::world::World;
 
@@ -210,9 +209,7 @@ impl World {
             Action::StandIn => self.begin_stand_in(node),
         };
         if has_begun {
-            let what = What::Fault(action.name(), 0);
-            self.trace.note(self.now, Who::Node(node), what);
-            *self.faults.entry(action.name()).or_default() += 1;
+            self.note_action(node, action.name());
         }
         has_begun
     }

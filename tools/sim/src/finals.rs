@@ -22,7 +22,6 @@ use xxhash_rust::xxh3::xxh3_64;
 use zerocopy::FromBytes;
 use zerocopy::IntoBytes;
 
-use crate::archived_log_judge;
 use crate::chain_judge;
 use crate::chronicle::{Applied, Chronicle};
 use crate::clocks::Clocks;
@@ -150,8 +149,8 @@ fn answers(
                 return lost("the history gives another answer");
             }
         } else if done.request.operation == ENTRIES {
-            if let Some(how) = archived_log_judge::wrong(group, &done.request.payload, &done.reply)
-            {
+            let found = crate::archived_log_judge::wrong(group, &done.request.payload, &done.reply);
+            if let Some(how) = found {
                 return Err(Broken::ToldWrong {
                     scope,
                     request,

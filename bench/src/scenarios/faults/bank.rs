@@ -292,6 +292,12 @@ impl Bank {
         })
     }
 
+    /// Starts the payers, and waits as [`Self::await_payments`] does.
+    pub(super) fn make_payments(&mut self, count: u64) -> Result<(), Trouble> {
+        self.payers.start()?;
+        self.await_payments(count)
+    }
+
     /// Waits until every payer has made `count` more payments within its region, and as many to the
     /// other region.
     pub(super) fn await_payments(&mut self, count: u64) -> Result<(), Trouble> {

@@ -16,8 +16,7 @@ const OLD_MAP: &str = "old.toml";
 
 /// Lets the payers work without any fault. No request for a valid payment may be refused.
 pub(super) fn repeats(bank: &mut Bank) -> Result<(), Trouble> {
-    bank.payers.start()?;
-    bank.await_payments(30)?;
+    bank.make_payments(30)?;
     bank.payers.stop()?;
     for payment in bank.payers.payments() {
         let mut transfers = payment.transfers.iter();
@@ -46,8 +45,7 @@ pub(super) fn restore_decider(bank: &mut Bank) -> Result<(), Trouble> {
 /// Replaces a cluster by an empty one with the same number.
 pub(super) fn refound(bank: &mut Bank) -> Result<(), Trouble> {
     let cluster = bank.dice.one_of(&[DE, US, NORTH]);
-    bank.payers.start()?;
-    bank.await_payments(10)?;
+    bank.make_payments(10)?;
     go_back(bank, cluster, 0, |bank, node| {
         bank.clusters[cluster].format(node)
     })?;
@@ -90,12 +88,10 @@ pub(super) fn change_map(bank: &mut Bank) -> Result<(), Trouble> {
 /// Kills the first decision cluster while no payment is open. Later cuts the second one off while
 /// payments wait for it.
 pub(super) fn dead_decider(bank: &mut Bank) -> Result<(), Trouble> {
-    bank.payers.start()?;
-    bank.await_payments(3)?;
+    bank.make_payments(3)?;
     bank.settle()?;
     bank.kill(NORTH, &[0])?;
-    bank.payers.start()?;
-    bank.await_payments(5)?;
+    bank.make_payments(5)?;
     let south = NORTH + 1;
     for (state, step) in [(State::Held, "cut off"), (State::Open, "connected")] {
         bank.log(south, step);
@@ -112,8 +108,7 @@ pub(super) fn dead_decider(bank: &mut Bank) -> Result<(), Trouble> {
 /// Follows the manual: stops and copies a cluster under load, and later puts all copies back.
 fn restore(bank: &mut Bank, cluster: usize) -> Result<(), Trouble> {
     let backup = |bank: &Bank, node: usize| bank.folder().join(format!("backup-{node}"));
-    bank.payers.start()?;
-    bank.await_payments(3)?;
+    bank.make_payments(3)?;
     bank.stop_all(cluster)?;
     for node in bank.clusters[cluster].all() {
         let folder = bank.clusters[cluster].nodes.folder_of(node);
@@ -159,8 +154,7 @@ fn go_back(
 
 /// Makes new payments, and waits until another region reports that a cluster went back in time.
 fn pay_until_noticed(bank: &mut Bank, cluster: usize) -> Result<(), Trouble> {
-    bank.payers.start()?;
-    bank.await_payments(15)?;
+    bank.make_payments(15)?;
     // Wrong answers matter more than a missing report, so they are checked first.
     bank.judge_answers()?;
     bank.until("a region reports region_went_back", |bank| {

@@ -38,8 +38,7 @@ const ADDRESS_STEP_KIB: u64 = 256;
 /// Moves the folders of two or all nodes after a clean stop. A copy has new inodes, as on a new
 /// disk.
 pub(super) fn move_folders(bank: &mut Bank) -> Result<(), Trouble> {
-    bank.payers.start()?;
-    bank.await_payments(5)?;
+    bank.make_payments(5)?;
     bank.stop_all(DE)?;
     let mut moved = bank.dice.order(3);
     moved.truncate(bank.dice.one_of(&[2, 2, 3]));
@@ -59,15 +58,13 @@ pub(super) fn move_folders(bank: &mut Bank) -> Result<(), Trouble> {
 /// Gives two nodes new disks. The operator accepts the loss on these two, which alone would be a
 /// quorum with empty ledgers. The region must continue from the third node.
 pub(super) fn accept_loss(bank: &mut Bank) -> Result<(), Trouble> {
-    bank.payers.start()?;
-    bank.await_payments(5)?;
+    bank.make_payments(5)?;
     bank.settle()?;
     let settled_at = bank.clock.now();
     await_replication(bank)?;
     let was_under_load = bank.dice.one_of(&[true, false]);
     if was_under_load {
-        bank.payers.start()?;
-        bank.await_payments(2)?;
+        bank.make_payments(2)?;
     }
     let order = bank.dice.order(3);
     let lost = &order[1..];
@@ -97,8 +94,7 @@ pub(super) fn accept_loss(bank: &mut Bank) -> Result<(), Trouble> {
 
 /// Starts old copies of one or all nodes at other addresses, and sends them a trial write.
 pub(super) fn second_copy(bank: &mut Bank) -> Result<(), Trouble> {
-    bank.payers.start()?;
-    bank.await_payments(3)?;
+    bank.make_payments(3)?;
     bank.stop_all(DE)?;
     let mut trial = bank.new_cluster(DE)?;
     let mut copied = bank.dice.order(3);
@@ -166,8 +162,6 @@ pub(super) fn few_descriptors(bank: &mut Bank) -> Result<(), Trouble> {
         bank.log(DE, &format!("{} starts with {limit} descriptors", node + 1));
         bank.kill(DE, &[node])?;
     }
-    bank.start_all(DE)?;
-    recover(bank)?;
     check_chapters(bank, batches)
 }
 
@@ -194,8 +188,6 @@ pub(super) fn few_mappings(bank: &mut Bank) -> Result<(), Trouble> {
         }
         bank.log(DE, &format!("{} starts with {enough} KiB", node + 1));
     }
-    bank.start_all(DE)?;
-    recover(bank)?;
     check_chapters(bank, batches)
 }
 
@@ -210,8 +202,6 @@ pub(super) fn bad_chapters(bank: &mut Bank) -> Result<(), Trouble> {
         flip_bit(chapter, offset)?;
         bank.log(DE, &format!("{}: a bit at {offset}", chapter.display()));
     }
-    bank.start_all(DE)?;
-    recover(bank)?;
     check_chapters(bank, batches)
 }
 
@@ -285,8 +275,7 @@ fn starts_under(bank: &mut Bank, node: usize, flag: &str, limit: u64) -> Result<
 /// Starts the payers, and writes transfers until every node has a snapshot of several
 /// chapters. Returns the number of requests.
 fn fill_chapters(bank: &mut Bank) -> Result<u64, Trouble> {
-    bank.payers.start()?;
-    bank.await_payments(3)?;
+    bank.make_payments(3)?;
     let mut session = bank.session(DE)?;
     let accounts = SIDE_ACCOUNTS.map(|id| account(id, SIDE_LEDGER));
     session.create(CREATE_ACCOUNTS, &accounts)?;
@@ -313,8 +302,10 @@ fn has_late_snapshot(folder: &Path) -> bool {
     sixth.is_some() && newest > sixth
 }
 
-/// Checks that the region still has every transfer of [`fill_chapters`].
-fn check_chapters(bank: &Bank, batches: u64) -> Result<(), Trouble> {
+/// Starts the region, and checks that it still has every transfer of [`fill_chapters`].
+fn check_chapters(bank: &mut Bank, batches: u64) -> Result<(), Trouble> {
+    bank.start_all(DE)?;
+    recover(bank)?;
     let mut session = bank.session(DE)?;
     for batch in 0..batches {
         let numbers = batch * BATCH..(batch + 1) * BATCH;

@@ -31,7 +31,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 pub struct Loss {
     /// The name of the cluster that was lost.
     pub region: String,
-    /// The seconds from the restored restore point until the nodes were dead.
+    /// The seconds from the restored time until the nodes were dead.
     pub lost_s: f64,
     /// The seconds from the start of the restore until the cluster served.
     pub serves_s: f64,
@@ -46,7 +46,7 @@ pub struct Loss {
     /// The index of the cluster.
     #[serde(skip)]
     pub(crate) at: usize,
-    /// The restored restore point and the death of the nodes, in nanoseconds since the load began.
+    /// The restored time and the death of the nodes, in nanoseconds since the load began.
     #[serde(skip)]
     pub(crate) period: [u64; 2],
     /// The ids of the transfers that the reconciliation lists as parts of partial payments.

@@ -1,4 +1,4 @@
-//! A simulated operator that acts on entire clusters at random times, in addition to all other
+//! A simulated operator that acts on entire clusters at random moments, in addition to all other
 //! faults.
 //!
 //! | action | effect |
@@ -12,7 +12,7 @@
 //! | `site-dark` | In a world without faults, a cluster's first node stops answering, and closes no connection. |
 //! | `decider-dead` | In a world without faults, the first decision cluster is never reachable. |
 //!
-//! In worlds with backups, the actions of `disasters` replace the first four.
+//! In worlds with backups, the actions of `disasters` take the place of the first four.
 
 use std::collections::{BTreeMap, BTreeSet};
 
