@@ -12,6 +12,7 @@ use crate::basics::error::BenchError;
 use crate::basics::options::BATCH_MAX;
 use crate::basics::progress::{Phase, Progress};
 use crate::basics::ticker::Ticker;
+use crate::basics::worker::check_cancelled;
 use crate::generator::chains::{ChainFate, ChainLog};
 use crate::generator::inquiry::{Inquiry, NodeTally, Sums, ask, records_of};
 use crate::generator::proof::Case;
@@ -107,10 +108,7 @@ impl Inquiry<'_> {
         let node = control.node();
         let bulk = parts.len() * ROWS * ID_SIZE;
         let found = ask(control, group, LOOKUP_TRANSFERS, bulk, fill)?;
-        let mut rows = records_of::<Transfer>(found)
-            .map_err(|fault| BenchError::Protocol { node, fault })?
-            .iter()
-            .peekable();
+        let mut rows = records_of::<Transfer>(node, found)?;
         for part in parts {
             let found = ids(part).map(|id| rows.next_if(|row| row.id.get() == id));
             for row in found.into_iter().flatten() {
@@ -205,11 +203,7 @@ pub(crate) fn await_ends(
     let deadline = case.clock.now().saturating_add(nanos(case.limit));
     let ticker = Ticker::every(POLL_NS)?;
     while case.clock.now() < deadline && are_reserved(case)? {
-        if progress.cancelled() {
-            return Err(BenchError::Cancelled {
-                during: Phase::Settle,
-            });
-        }
+        check_cancelled(progress, Phase::Settle)?;
         ticker.wait();
     }
     Ok(())

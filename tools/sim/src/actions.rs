@@ -20,7 +20,6 @@ use crate::chance::Chance;
 use crate::faults::{Kind, Undo};
 use crate::health_judge::HealthJudge;
 use crate::node::Ending;
-use crate::trace::{What, Who};
 use crate::verdict::Broken;
 use crate::world::World;
 
@@ -57,7 +56,8 @@ pub enum Action {
     ReplaceDisks,
     /// The disks of all nodes of a cluster hang for longer than a stall may go unreported.
     HangDisks,
-    /// A copy of a stopped node's folder takes its place for a while, and then the original returns.
+    /// A copy of a stopped node's folder runs instead of it for a while, and then the original
+    /// returns.
     StandIn,
 }
 
@@ -192,7 +192,7 @@ impl World {
         Ok(())
     }
 
-    /// Sometimes begins an action in place of the fault that was drawn. Returns whether it did.
+    /// Sometimes begins an action instead of the fault that was drawn. Returns whether it did.
     pub(crate) fn begin_action(&mut self) -> bool {
         let all = Action::ALL.iter().copied();
         let allowed: Vec<Action> = all.filter(|action| self.allows(*action)).collect();
@@ -211,9 +211,7 @@ impl World {
             Action::StandIn => self.begin_stand_in(node),
         };
         if has_begun {
-            let what = What::Fault(action.name(), 0);
-            self.trace.note(self.now, Who::Node(node), what);
-            *self.faults.entry(action.name()).or_default() += 1;
+            self.note_action(node, action.name());
         }
         has_begun
     }

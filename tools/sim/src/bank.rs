@@ -21,10 +21,10 @@ use zerocopy::FromBytes;
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::{U16, U32, U64, U128};
 
+use crate::archived_log_judge;
 use crate::chance::Chance;
 use crate::history::{Done, Request};
 use crate::machine::is_write;
-use crate::told;
 use crate::verdict::Scope;
 
 /// The number of accounts in each group.
@@ -107,7 +107,7 @@ impl BankWorkload {
             58..=71 => (operation::LOOKUP_ACCOUNTS, self.account_ids(group)),
             72..=83 => (operation::LOOKUP_TRANSFERS, self.transfer_ids(group)),
             84..=86 => (operation::AUDIT, Bytes::new()),
-            87 => (ENTRIES, told::question(self.old_index(group))),
+            87 => (ENTRIES, archived_log_judge::question(self.old_index(group))),
             88 if self.registers && group == 0 => {
                 let origin = self.client as u32 % 3;
                 (REGISTER, Bytes::copy_from_slice(&origin.to_le_bytes()))
@@ -131,14 +131,11 @@ impl BankWorkload {
 
     fn request(&mut self, group: u64, operation: u8, payload: Bytes) -> Request {
         self.requests += 1;
-        // Any replica may answer a request for a group's history.
+        // Any replica may answer a request for a group's archived log.
         let is_local = operation == ENTRIES || !is_write(operation) && self.chance.permille(200);
         Request {
             number: (self.client as u64 + 1) << 32 | self.requests,
-            scope: Scope {
-                cluster: self.cluster,
-                group,
-            },
+            scope: Scope::new(self.cluster, group),
             operation,
             payload,
             consistency: if is_local {

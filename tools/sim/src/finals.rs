@@ -27,7 +27,6 @@ use crate::clocks::Clocks;
 use crate::history::{Done, History};
 use crate::machine::{Machine, Model, Workload, is_write};
 use crate::reckoning;
-use crate::told;
 use crate::verdict::{Broken, Scope};
 
 /// Runs all checks that need only the applied log and the clients' history.
@@ -141,7 +140,8 @@ fn answers(
                 return lost("the history gives another answer");
             }
         } else if done.request.operation == ENTRIES {
-            if let Some(how) = told::wrong(group, &done.request.payload, &done.reply) {
+            let found = crate::archived_log_judge::wrong(group, &done.request.payload, &done.reply);
+            if let Some(how) = found {
                 return Err(Broken::ToldWrong {
                     scope,
                     request,

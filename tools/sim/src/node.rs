@@ -114,7 +114,7 @@ pub struct Core {
     pub alarm: u64,
     /// The cached conversion of the last timer from the node's clock to simulated time.
     pub lookup: Lookup,
-    /// True if a turn is scheduled for the moment at which the current one ends.
+    /// True if a turn is scheduled for the time at which the current one ends.
     pub is_deferred: bool,
     /// True if the log had a torn tail that was truncated at the start.
     pub has_cut: bool,
@@ -253,10 +253,7 @@ impl Node {
             seed: plan.seed ^ incarnation << 8 ^ u64::from(core),
         };
         let machine = |group: raft::ids::GroupId| {
-            let scope = Scope {
-                cluster: self.cluster,
-                group: group.0,
-            };
+            let scope = Scope::new(self.cluster, group.0);
             let program = (plan.model(), Build::new(self.is_older));
             Watched::new(program, chronicle, scope, self.number, self.flaw).for_seed(plan.seed)
         };

@@ -36,7 +36,7 @@ pub(crate) struct Rosters {
     open: BTreeMap<Scope, Vec<Membership>>,
     /// The nodes that left a group, or are about to.
     left: BTreeMap<Scope, BTreeSet<NodeId>>,
-    /// The nodes that are or were in some target.
+    /// The nodes that are or were in some target configuration.
     named: BTreeSet<usize>,
     /// The nodes that are shut down as soon as they have left all groups.
     leaving: BTreeSet<usize>,
@@ -93,8 +93,7 @@ impl World {
 
     /// Returns a spare node of the cluster that has never been in a target.
     fn newcomer(&mut self, cluster: usize) -> Option<usize> {
-        let nodes = self.nodes.iter();
-        let nodes = nodes.filter(|node| node.cluster == cluster);
+        let nodes = self.nodes_of(cluster).into_iter();
         let mut spare = nodes.filter(|node| node.id.0 as usize > node.founders);
         let left = &self.rosters.left;
         let is_spent = |id: &NodeId| {
@@ -133,10 +132,7 @@ impl World {
         let roster = self.roster(scope);
         let none = BTreeSet::new();
         let left = self.rosters.left.get(&scope).unwrap_or(&none);
-        let members = self
-            .nodes
-            .iter()
-            .filter(|node| node.cluster == scope.cluster);
+        let members = self.nodes_of(scope.cluster).into_iter();
         let others: Vec<(usize, NodeId)> = members
             .filter(|node| !roster.contains(&node.id) && !left.contains(&node.id))
             .map(|node| (node.number, node.id))
@@ -148,7 +144,8 @@ impl World {
         let leave: Vec<NodeId> = roster.iter().copied().take(others.len()).collect();
         let stay = roster.iter().copied().skip(others.len());
         let next: BTreeSet<NodeId> = stay.chain(others.iter().map(|(_, id)| *id)).collect();
-        // A node learns from group 0 whose store it has. Every server has that group.
+        // A node learns the identity of its object store from group 0, so it must stay a member of
+        // that group.
         let is_without_store = self.plan.has_store
             && scope.group != 0
             && next.is_disjoint(&self.roster(Scope { group: 0, ..scope }));

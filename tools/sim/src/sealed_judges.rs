@@ -56,10 +56,7 @@ impl SealedJudges {
     /// Returns the first violation.
     pub fn look(&mut self, node: &Node, chronicle: &Chronicle) -> Result<(), Broken> {
         for group in 0..node.groups {
-            let scope = Scope {
-                cluster: node.cluster,
-                group,
-            };
+            let scope = Scope::new(node.cluster, group);
             let Some(sealed) = node
                 .shard_of(group)
                 .and_then(|shard| shard.sealed_of(GroupId(group)))
@@ -203,17 +200,14 @@ pub fn within_reach(nodes: &[&Node], lastingly: bool) -> Result<(), Broken> {
         return Ok(());
     };
     for group in 0..first.groups {
-        let scope = Scope {
-            cluster: first.cluster,
-            group,
-        };
+        let scope = Scope::new(first.cluster, group);
         let applied = nodes
             .iter()
             .filter_map(|node| node.replica(scope))
             .map(|replica| replica.applied.0);
         let applied = applied.max().unwrap_or(0);
         let behind = if lastingly { applied } else { 0 };
-        // A restored state replaces the first entry, which therefore never existed.
+        // A restored snapshot replaces the first entry, which therefore never existed.
         let mut next = 1 + u64::from(first.is_restored());
         while next <= applied {
             let ends = nodes

@@ -21,10 +21,7 @@ use crate::world::World;
 const MILLISECOND: u64 = 1_000_000;
 const SECOND: u64 = 1_000 * MILLISECOND;
 /// The only group of a study with one cluster.
-const GROUP: Scope = Scope {
-    cluster: 0,
-    group: 0,
-};
+const GROUP: Scope = Scope::new(0, 0);
 
 /// The studies that the command line offers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -91,9 +88,11 @@ fn three_sites() -> Topology {
 /// Runs `study` in a world without faults, whose nodes have the product's default election timeout.
 /// Each cluster has this many clients, which together send `rate` requests a second.
 fn in_quiet_world<T>(
-    (seed, planted): (u64, Planted),
+    seed: u64,
+    planted: Planted,
     topology: Topology,
-    (clients, rate): (usize, u64),
+    clients: usize,
+    rate: u64,
     study: impl FnOnce(&mut World) -> Result<T, Broken>,
 ) -> Result<T, Broken> {
     let asked = Asked {
@@ -123,7 +122,7 @@ fn in_quiet_world<T>(
     result
 }
 
-/// A leader that was stopped, and what its successor must surpass.
+/// A group whose leader was stopped, with the time and the term at which that happened.
 struct Vacancy {
     scope: Scope,
     since: u64,
@@ -144,7 +143,8 @@ impl World {
         })
     }
 
-    /// Returns the length of a vacancy once a new leader has committed an entry of its own term.
+    /// Returns the duration of the failover once a new leader has committed an entry of its own
+    /// term.
     fn failover_ns(&self, vacancy: &Vacancy, members: &[usize]) -> Option<u64> {
         let mut replicas =
             (members.iter()).filter_map(|node| self.nodes[*node].replica(vacancy.scope));

@@ -14,6 +14,12 @@ pub struct Scope {
     pub group: u64,
 }
 
+impl Scope {
+    pub(crate) const fn new(cluster: usize, group: u64) -> Self {
+        Self { cluster, group }
+    }
+}
+
 impl fmt::Display for Scope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "group {} of cluster {}", self.group, self.cluster)
@@ -513,7 +519,7 @@ pub enum Broken {
         /// The error message.
         why: String,
     },
-    /// A node returned other entries of a group's history than the committed ones.
+    /// A node returned other entries of a group's archived log than the committed ones.
     #[error("the past is told as it was: {scope}: request {request}: {how}")]
     ToldWrong {
         /// The group in which the violation occurred.

@@ -8,9 +8,9 @@
 //! - A node that ends by itself fails the case, unless the procedure expects it.
 
 use crate::basics::clock::Clock;
-use crate::basics::dice::Dice;
 use crate::basics::options::{Io, Options};
 use crate::basics::progress::Phase;
+use crate::basics::random::Dice;
 use crate::driver::session::Session;
 use crate::scenarios::faults::answers::{self, Books, Loss, Payment};
 use crate::scenarios::faults::cluster::{Cluster, FULL_MAP, GROUPS, accounts, ledger};
@@ -290,6 +290,12 @@ impl Bank {
                 (status["healthy"] != true).then(|| format!("{name} has {}", status["troubles"]))
             }))
         })
+    }
+
+    /// Starts the payers, and waits as [`Self::await_payments`] does.
+    pub(super) fn make_payments(&mut self, count: u64) -> Result<(), Trouble> {
+        self.payers.start()?;
+        self.await_payments(count)
     }
 
     /// Waits until every payer has made `count` more payments within its region, and as many to the

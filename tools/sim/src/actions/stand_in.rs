@@ -1,4 +1,4 @@
-//! A copy of a stopped node's folder that runs in its place, until the original is started again.
+//! A copy of a stopped node's folder that runs instead of it, until the original is started again.
 //!
 //! The original then lacks entries that were acknowledged under its node's number, although its disk
 //! shows no sign of a loss. The leader must send it those entries again.
@@ -68,9 +68,7 @@ impl World {
         if !is_tolerated {
             return true;
         }
-        self.suspects.insert(node);
-        self.judges.excuse(node);
-        self.sealed_judges.excuse(node);
+        self.expect_data_loss(node);
         self.end(node, Ending::Killed, "is replaced by its original");
         self.actions.returned.insert(node, self.now + NOTICE_NS);
         if self.is_calm {
@@ -78,9 +76,8 @@ impl World {
             // While a follower is silent, the original cannot learn from its peers that it is behind.
             let members = self.nodes[node].members.clone();
             let peer = self.dice.pick(&members);
-            let cores = self.nodes[peer].cores.iter();
-            let mut replicas = cores.flat_map(|core| core.shard.replicas());
-            if peer != node && replicas.all(|replica| replica.raft.role() != Role::Leader) {
+            let follows = (self.nodes[peer].replicas()).all(|one| one.raft.role() != Role::Leader);
+            if peer != node && follows {
                 self.pause(peer, NOTICE_NS + SECOND);
             }
         }
@@ -95,7 +92,7 @@ impl World {
         true
     }
 
-    /// Holds leaders to their match indexes again, once they have had time to correct them.
+    /// Resumes the check of the leaders' match indexes, once they have had time to correct them.
     pub(super) fn step_stand_ins(&mut self) {
         let (now, nodes) = (self.now, &self.nodes);
         for (node, until) in &mut self.actions.returned {

@@ -1,8 +1,8 @@
 //! The twin of a group's ledger, which applies the same entries and keeps its whole history in
 //! memory.
 //!
-//! A replica with a horizon must give the twin's replies and have its digests. The other judges look
-//! into the twin, because a replica cannot read its old history without waiting.
+//! A replica with a horizon must give the twin's replies and have its digests. The other checkers
+//! read the twin, because a replica cannot read its old history without waiting.
 
 use std::fmt;
 
@@ -14,11 +14,11 @@ use raft::state_machine::{Asker, Command};
 use shard::sessions::Sessions;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Chronicle;
+use super::{Chronicle, Hashes};
 use crate::machine::{Machine, Model};
 use crate::verdict::{Broken, Scope};
 
-/// One entry of a group's history.
+/// One applied entry of a group's log.
 #[derive(Clone)]
 struct Step {
     index: Index,
@@ -35,17 +35,17 @@ struct Step {
 pub(super) struct Origin {
     pub(super) model: Model,
     pub(super) group: u64,
-    /// The number of groups, if the state machine is told it.
+    /// The number of groups, if the state machine is configured with it.
     pub(super) groups: Option<u64>,
 }
 
 pub(super) struct Twin {
     origin: Origin,
     machine: Machine,
-    /// The entries of the cluster's predecessors up to their cuts.
+    /// The entries of the cluster's predecessors up to the last one that was restored.
     inherited: Vec<Step>,
     steps: Vec<Step>,
-    /// True once the group has given up rows, after which nothing is compared.
+    /// True once the group has accepted a loss of rows, after which nothing is compared.
     has_ended: bool,
 }
 
@@ -134,8 +134,10 @@ impl Chronicle {
     pub(super) fn compare_write(
         &self,
         scope: Scope,
-        (asker, level, command): (Asker, u8, Command<'_>),
-        (reply, digest): (u64, u128),
+        asker: Asker,
+        level: u8,
+        command: Command<'_>,
+        hashes: Hashes,
     ) {
         let inner = &mut *self.0.borrow_mut();
         let twin = inner.twins.get_mut(&scope);
@@ -150,7 +152,7 @@ impl Chronicle {
             operation: command.operation,
             payload: command.payload.to_vec(),
         });
-        if (xxh3_64(&own), twin.machine.digest()) != (reply, digest) {
+        if (xxh3_64(&own), twin.machine.digest()) != (hashes.reply, hashes.digest) {
             let index = command.index.0;
             (inner.broken).get_or_insert(Broken::NotReproduced { scope, index });
         }
@@ -159,12 +161,15 @@ impl Chronicle {
     /// Compares the reply to a read with the twin's, if the replica has applied as much as the twin.
     pub(super) fn compare_read(
         &self,
-        (scope, index): (Scope, u64),
-        (operation, payload): (u8, &[u8]),
+        scope: Scope,
+        index: u64,
+        operation: u8,
+        payload: &[u8],
         reply: &[u8],
     ) {
         let (inner, mut own) = (&mut *self.0.borrow_mut(), Vec::new());
-        // A replica knows only the marks that it has applied since its start, and its own losses.
+        // A replica knows only the backup barriers that it has applied since its start, and its own
+        // losses.
         let is_local = matches!(operation, GET_MARKS | GET_LOST_ROWS);
         let is_comparable = |twin: &&Twin| twin.last().0 == index && !is_local;
         if let Some(twin) = inner.twins.get(&scope).filter(is_comparable) {

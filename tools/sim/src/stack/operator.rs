@@ -46,11 +46,11 @@ pub(super) enum Action {
     TrialRestore,
 }
 
-/// The disks of a cluster's nodes at one moment.
+/// The disks of a cluster's nodes at one time.
 struct Backup {
     at: u64,
     disks: Vec<Vec<Disk>>,
-    /// The payments that were complete at that moment.
+    /// The payments that were complete at that time.
     complete: BTreeSet<usize>,
 }
 

@@ -18,8 +18,8 @@ use transaction::regions::harm::Harm;
 use crate::chance::Chance;
 use crate::clock::WALL_START_NS;
 use crate::stack::mail::{Letter, Mail};
-use crate::stack::moments::Moments;
 use crate::stack::reconciliation::Reconciliation;
+use crate::stack::restore_points::Moments;
 use crate::stack::services::Services;
 use crate::stack::wires::Wires;
 use crate::stack::{Actor, maps};
@@ -80,7 +80,7 @@ impl Process {
         process
     }
 
-    /// Takes a new map unless the production rule finds harm in it.
+    /// Takes a new map unless the production check refuses it.
     pub(super) fn offer_map(
         &mut self,
         world: &World,
@@ -291,23 +291,19 @@ impl Process {
 
     fn ask_port(
         &self,
-        (to, node): (u32, usize),
+        port: (u32, usize),
         head: RequestHead,
         body: Bytes,
         now: u64,
         mail: &mut Mail,
     ) {
-        let start = self.start;
-        mail.send(
-            now,
-            self.actor(),
-            Actor::Process(node as u32),
-            Letter::Peering {
-                to,
-                start,
-                head,
-                body,
-            },
-        );
+        let ((to, node), start) = (port, self.start);
+        let letter = Letter::Peering {
+            to,
+            start,
+            head,
+            body,
+        };
+        mail.send(now, self.actor(), Actor::Process(node as u32), letter);
     }
 }

@@ -10,13 +10,14 @@ use wal::archive::memory::MemoryStore;
 
 use crate::stack::MILLISECOND;
 
-/// The number of rounds of orders after which a read counts as stuck.
+/// The number of rounds of storage commands after which a read counts as stuck.
 const ROUNDS_MAX: usize = 20_000;
 
 /// Returns the reply to a read, or `None` if the disk lacks something that it needs.
 pub(super) fn read(
     machine: &mut impl StateMachine,
-    (disk, group): (&MemoryStore, u64),
+    disk: &MemoryStore,
+    group: u64,
     request: (u8, &[u8]),
 ) -> Option<Vec<u8>> {
     let (mut progress, mut reply, mut orders) = (None, Vec::new(), Vec::new());
@@ -30,7 +31,7 @@ pub(super) fn read(
             return Some(reply);
         }
         let old = machine.old_history_mut()?;
-        // A keeper pauses if it finds the progress that an interrupted restore has left.
+        // Volume maintenance pauses if it finds the progress that an interrupted restore has left.
         conditions.now += MILLISECOND;
         old.advance(&conditions, &mut orders);
         for (token, file, order) in orders.drain(..) {

@@ -1,8 +1,8 @@
 //! The study of a bank with 100 data centres in 20 countries.
 //!
 //! The clusters of a map are repeated until they have enough nodes. After a quiet time under load, the
-//! leaders of all clusters lose their power at the same moment. The run then ends like any other, with
-//! recovery and the final checks.
+//! leaders of all clusters lose their power at the same time. The run then ends like any other,
+//! with recovery and the final checks.
 
 use serde::Serialize;
 
@@ -84,7 +84,7 @@ pub fn run(
         std::collections::BTreeSet::from_iter(used).len(),
         map.clusters.len(),
     );
-    in_quiet_world((seed, planted), map, (1, RATE), |world| {
+    in_quiet_world(seed, planted, map, 1, RATE, |world| {
         world.run_until(START_NS)?;
         let (before, elections) = (world.sent_to_peers(), world.judges.elections);
         world.run_until(START_NS + QUIET_NS)?;

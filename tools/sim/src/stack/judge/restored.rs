@@ -1,10 +1,11 @@
-//! Checks the payments in restored ledgers, and the books of all regions after a reconciliation.
+//! Checks the payments in restored ledgers, and the ledgers of all regions after a reconciliation.
 //!
-//! - A restore halves no payment within one cluster.
+//! - A restore leaves no payment within one cluster partial.
 //! - A payment between regions is whole or absent everywhere, or the last reconciliation lists it as
 //!   partial. It is partial only if a part was lost, and never because a part was voided.
-//! - No part of a posted payment is voided, unless the decider or the gate has lost its own transfers. A
-//!   second restore can then bring back a reservation, which follows the tombstone there.
+//! - No part of a posted payment is voided, unless the decider or the home group has lost its own
+//!   transfers. A second restore can then bring back a reservation, which follows the tombstone
+//!   there.
 //! - Every two regions record the same debts with each other, and none reports a loss any more.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,8 +75,10 @@ impl Payments {
         let reserved = Vec::from_iter(ledgers.iter().map(|one| reserved(one.inner())));
         let all = self.all.iter().enumerate();
         for (number, payment) in all.filter(|(_, payment)| payment.is_within(cluster)) {
-            let (posted, others): (Vec<&(Scope, Transfer)>, Vec<_>) =
-                payment.events.iter().partition(|one| has(ledgers, one));
+            let (posted, others): (Vec<&(Scope, Transfer)>, Vec<_>) = payment
+                .events
+                .iter()
+                .partition(|one| has(ledgers, one.0, &one.1));
             let is_decided = |(scope, event): &(Scope, Transfer)| {
                 let open = reserved[scope.group as usize].get(&event.id.get());
                 open.is_some_and(|open| {
@@ -99,7 +102,7 @@ impl Payments {
         bank: &Bank,
     ) {
         let exists = |one: &(Scope, Transfer)| match one.0.cluster == cluster {
-            true => has(ledgers, one),
+            true => has(ledgers, one.0, &one.1),
             false => world.has_transfer(one),
         };
         let is_complete = |number: &usize| self.all[*number].events.iter().all(exists);
@@ -108,13 +111,13 @@ impl Payments {
     }
 }
 
-fn has(ledgers: &[Sessions<Ledger>], (scope, event): &(Scope, Transfer)) -> bool {
+fn has(ledgers: &[Sessions<Ledger>], scope: Scope, event: &Transfer) -> bool {
     let ledger = ledgers[scope.group as usize].inner();
     ledger.transfer(event.id.get()).is_some()
 }
 
 impl Stack {
-    /// Checks the books of a world with backups, when all restores and payments have ended.
+    /// Checks the ledgers of a world with backups, when all restores and payments have ended.
     pub(super) fn judge_settlement(&self, world: &World) -> Result<(), Broken> {
         let report = self.disasters.report.clone().unwrap_or_default();
         if !report.is_settled() {

@@ -1,7 +1,8 @@
 //! The operator's acceptance of lost rows, as `quorate backup accept-loss` carries it out, and its checks.
 //!
 //! - Every stretch of rows that a leader offers to give up has a chapter that nobody has.
-//! - An old transfer is missed by a lookup or paid again only if such a stretch has its id and its time.
+//! - An old transfer is missed by a lookup or created again only if such a stretch has its id and
+//!   its time.
 
 use ledger::instruction::operation::{ACCEPT_LOSS, GET_LOST_ROWS};
 use ledger::lost_rows::{LossReport, LostRows};
@@ -26,17 +27,18 @@ const fn height_of(file: u64) -> u64 {
 
 impl Run<'_> {
     /// Returns whether a file has or indexes rows that were given up.
-    pub(super) fn is_given_up(&self, (group, file): File) -> bool {
-        self.losses_in((group, file)).next().is_some()
+    pub(super) fn is_given_up(&self, file: File) -> bool {
+        self.losses_in(file.0, file.1).next().is_some()
     }
 
     /// Returns whether a file is an index of height 1 whose volume has lost some of its eight chapters.
     pub(super) fn is_irreplaceable(&self, file: File) -> bool {
         let is_gap = |loss: &LostRows| (loss.first.get() | loss.end.get()).is_multiple_of(8);
-        height_of(file.1) == 1 && self.is_given_up(file) && !self.losses_in(file).any(is_gap)
+        let mut losses = self.losses_in(file.0, file.1);
+        height_of(file.1) == 1 && self.is_given_up(file) && !losses.any(is_gap)
     }
 
-    fn losses_in(&self, (group, file): File) -> impl Iterator<Item = &LostRows> {
+    fn losses_in(&self, group: u64, file: u64) -> impl Iterator<Item = &LostRows> {
         let bits = 3 * height_of(file);
         let first = match file < INDEX_FILES {
             true => file,
@@ -47,7 +49,7 @@ impl Run<'_> {
             .filter(move |loss| loss.first < first + (1 << bits) && loss.end > first)
     }
 
-    /// Gives up the rows that a group's leader has not found, and then asks for some of them.
+    /// Gives up the rows that a group's leader has not found, and then reads some of them.
     pub(super) fn accept_loss(&mut self, group: u64) -> Result<(), Broken> {
         let (end, mut offered) = (self.world.now + SETTLED_NS, Vec::<LostRows>::new());
         while offered.is_empty() || self.ask(group, ACCEPT_LOSS, offered.as_bytes())?.is_none() {
