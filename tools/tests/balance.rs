@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::cluster::Cluster;
 use crate::ports::free_address;
-use crate::processes::{CLUSTER, output_of, quorate};
+use crate::processes::{CLUSTER, document_of, output_of, quorate, results_of};
 use crate::shell::Shell;
 
 /// The time 2026-06-01T00:00:00Z, in nanoseconds since the Unix epoch.
@@ -37,8 +37,7 @@ fn live(client: &LedgerClient) {
         account(1002, 1, JUNE - 1),
         account(7, 2, JUNE + 10 * DAY),
     ];
-    let created = client.create_accounts(&accounts).expect("room").wait();
-    assert_eq!(created.expect("an answer").len(), 3);
+    assert_eq!(results_of(client.create_accounts(&accounts)).len(), 3);
     let payment = |day: u64| Transfer {
         timestamp: (JUNE + day * DAY + 1).into(),
         ..Transfer::new(u128::from(day + 1), 1, 1)
@@ -47,13 +46,8 @@ fn live(client: &LedgerClient) {
             .with_flags(TransferFlags::IMPORTED)
     };
     let payments: Vec<Transfer> = (0..30).map(payment).collect();
-    let created = client.create_transfers(&payments).expect("room").wait();
-    assert!(
-        created
-            .expect("an answer")
-            .iter()
-            .all(|one| one.status.get() == u32::MAX)
-    );
+    let created = results_of(client.create_transfers(&payments));
+    assert!(created.iter().all(|one| one.status.get() == u32::MAX));
 }
 
 /// Asserts that a settings file finds the node in `folder`, although `--at` and a variable are given.
@@ -64,8 +58,7 @@ fn assert_same_by_settings(folder: &str, then: &Value) {
     for variable in [None, Some(("QUORATE_ADDRESSES", &unused))] {
         let mut command = quorate(&["balance", "1001", "7", "--at", "2026-06-03"]);
         command.args(["--output", "json", "--config"]).arg(&file);
-        let told = output_of(command.envs(variable));
-        let told: Value = serde_json::from_slice(&told.stdout).expect("a document");
+        let told = document_of(command.envs(variable));
         assert_eq!(told["accounts"], then["accounts"], "{told}");
     }
 }
@@ -159,8 +152,7 @@ fn credited(times: &[&str]) -> Cluster {
         timestamp: (DAY + id).into(),
         ..Account::new(id.into(), 1, 1).with_flags(AccountFlags::IMPORTED)
     });
-    let created = client.create_accounts(&accounts).expect("room").wait();
-    created.expect("an answer");
+    results_of(client.create_accounts(&accounts));
     let payment = |(nth, time): (u32, &&str)| {
         let time: jiff::Timestamp = time.parse().expect("a time");
         let payment = Transfer::new((nth + 1).into(), 1, 1).between(1, 2);
@@ -170,8 +162,7 @@ fn credited(times: &[&str]) -> Cluster {
         }
     };
     let payments: Vec<Transfer> = (0..).zip(times).map(payment).collect();
-    let created = client.create_transfers(&payments).expect("room").wait();
-    created.expect("an answer");
+    results_of(client.create_transfers(&payments));
     cluster
 }
 

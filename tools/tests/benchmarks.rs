@@ -10,7 +10,7 @@ use serde_json::Value;
 use zerocopy::FromZeros;
 
 use crate::cluster::Cluster;
-use crate::processes::{CLUSTER, PATIENCE, output_of, quorate};
+use crate::processes::{CLUSTER, output_of, quorate, results_of};
 
 const SMALL: &str = "--accounts 50 --warmup 0s --io threads";
 
@@ -53,17 +53,14 @@ fn a_bank_is_verified_through_both_kinds_of_clients_and_every_core_has_its_threa
         );
         assert!(details["projected_tx_per_s"].is_f64() && report["stalls"].is_array());
         let threads = details["threads"].to_string();
-        assert!(
-            threads.contains("quorate-0") && threads.contains("quorate-1"),
-            "{threads}"
-        );
+        assert_contains!(threads, "quorate-0", "quorate-1");
         assert_eq!(
             threads.contains("gateway-0") && threads.contains("gateway-1"),
             protocol == "tigerbeetle",
             "{threads}"
         );
         let page = std::fs::read_to_string(base.path().join("bank.html")).expect("it was written");
-        assert!(page.contains("<polyline") && page.contains("not measured"));
+        assert_contains!(page, "<polyline", "not measured");
     }
 }
 
@@ -122,35 +119,28 @@ fn a_running_cluster_is_loaded_only_when_told_and_only_in_ledgers_of_the_benchma
     let cluster = Cluster::of(3).groups(2).started();
     let folder = cluster.folder();
     let client = LedgerClient::new(cluster.layout()).expect("a thread");
-    let created = client
-        .create_accounts(&[Account::new(1, 8, 1)])
-        .expect("room");
-    created.wait_for(PATIENCE).expect("an answer");
+    results_of(client.create_accounts(&[Account::new(1, 8, 1)]));
     let target = format!(
         "{SMALL} --addresses {} --cluster {CLUSTER} --duration 2s --workload bank",
         cluster.at()
     );
     assert!(refusal(folder, &target).contains("--write-for-ever"));
     let told = format!("{target} --write-for-ever --rate 500");
-    assert!(
-        refusal(folder, &format!("{told} --first-ledger 7")).contains("ledger 8 has the account 1")
+    assert_contains!(
+        refusal(folder, &format!("{told} --first-ledger 7")),
+        "ledger 8 has the account 1"
     );
-    assert!(
-        refusal(folder, &format!("{told} --start-at 2001-01-01"))
-            .contains("not within the next day")
+    assert_contains!(
+        refusal(folder, &format!("{told} --start-at 2001-01-01")),
+        "not within the next day"
     );
     let ledgers = || {
         let filter = QueryFilter {
             limit: 8_000.into(),
             ..QueryFilter::new_zeroed()
         };
-        let accounts = client
-            .query_accounts(&filter)
-            .and_then(|call| call.wait_for(PATIENCE));
-        let all = accounts
-            .expect("an answer")
-            .into_iter()
-            .map(|account| account.ledger.get());
+        let accounts = results_of(client.query_accounts(&filter));
+        let all = accounts.into_iter().map(|account| account.ledger.get());
         Vec::from_iter(std::collections::BTreeSet::from_iter(all))
     };
     assert_eq!(ledgers(), [8]);

@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
-use crate::processes::{outcome, output_of, quorate, until};
+use crate::processes::{outcome, output_of, quorate, results_of, until};
 
 /// A cluster with the accounts 1, 2 and 3 in ledger 1, and 4 and 5 in ledger 2. Only 1 and 4 may be
 /// overdrawn.
@@ -83,7 +83,7 @@ fn trade(bank: &Bank) {
         [["10,created"], ["10,exists"]]
     );
     let refused = bank.run("transfer make --debit 2 --credit 3 --amount 1251", 1);
-    assert!(refused.contains("\nexceeds_credits: "), "{refused}");
+    assert_contains!(refused, "\nexceeds_credits: ");
     bank.csv(
         "transfer make --debit 2 --credit 3 --amount 300 --pending --expires 1h --id 11",
         0,
@@ -188,10 +188,7 @@ fn long_numbers_survive_a_spreadsheet_and_an_unanswered_transfer_names_its_id() 
         "transfer make --debit 1 --credit 2 --amount 1 --ledger 1 --timeout 1s",
         3,
     );
-    assert!(
-        open.contains("outcome is unknown") && open.contains("--id "),
-        "{open}"
-    );
+    assert_contains!(open, "outcome is unknown", "--id ");
 }
 
 #[test]
@@ -209,10 +206,7 @@ fn a_load_that_is_interrupted_and_repeated_books_each_row_once() {
     }
     let load = |text: &str| format!("transfer load {} --code 1", bank.file(text).display());
     let faulty = bank.run(&load(&format!("{text}70000,1,2,1.500,1,\n")), 2);
-    assert!(
-        faulty.contains("line 60002, column amount: \"1.500\" is ambiguous"),
-        "{faulty}"
-    );
+    assert_contains!(faulty, "line 60002, column amount: \"1.500\" is ambiguous");
     let load = load(&format!("{text}70000,2,1,999999,1,\n"));
     let totals = bank.csv(&format!("{load} --dry-run"), 0);
     assert_eq!(totals, ["1,40001,1059999,0,0,0", "2,20000,60000,0,0,0"]);
@@ -223,15 +217,7 @@ fn a_load_that_is_interrupted_and_repeated_books_each_row_once() {
         .stdout(Stdio::null())
         .spawn()
         .expect("it starts");
-    let is_booked = || {
-        !bank
-            .client
-            .lookup_transfers(&[1])
-            .expect("room")
-            .wait()
-            .expect("an answer")
-            .is_empty()
-    };
+    let is_booked = || !results_of(bank.client.lookup_transfers(&[1])).is_empty();
     until("the first rows are booked", is_booked);
     first.kill().and_then(|()| first.wait()).expect("it ends");
     bank.run(&load, 1);
@@ -299,7 +285,7 @@ fn a_load_in_the_wrong_order_sends_nothing_and_can_be_repeated() {
     ] {
         for flag in ["", " --dry-run"] {
             let told = bank.run(&(load(rows) + flag), 2);
-            assert!(told.contains(words), "{told}");
+            assert_contains!(told, words);
         }
     }
     assert_eq!(bank.balance(2), "0");
@@ -329,10 +315,7 @@ fn history_that_would_leave_a_hole_is_not_begun() {
     };
     load("account", "id", &[("1", 10), ("2", 20), ("3", 35)]);
     let told = load("account", "id", &[("4", 30)]);
-    assert!(
-        told.contains("not later than the newest of its group's accounts"),
-        "{told}"
-    );
+    assert_contains!(told, "not later than the newest of its group's accounts");
     for (times, words) in [
         (
             [30, 30, 40],
@@ -365,9 +348,9 @@ fn the_unit_of_an_amount_follows_its_ledger_on_the_command_line() {
     bank.run("account create 11 12 --ledger 978", 0);
     bank.run("account create 21 22 --ledger 392", 0);
     let exchange = "transfer chain 11:12:7.50 21:22:1200 --decimals";
-    assert!(
-        bank.run(&format!("{exchange} 2"), 2)
-            .contains("--decimals 392=0,978=2")
+    assert_contains!(
+        bank.run(&format!("{exchange} 2"), 2),
+        "--decimals 392=0,978=2"
     );
     bank.run(&format!("{exchange} 2,392=0 --pending --id 30"), 0);
     let posts = bank.file("id,flags,pending_id,amount\n40,post_pending_transfer,30,7\n41,post_pending_transfer,31,5\n");
@@ -375,11 +358,11 @@ fn the_unit_of_an_amount_follows_its_ledger_on_the_command_line() {
         &format!("transfer load {} --decimals 2", posts.display()),
         2,
     );
-    assert!(told.contains("ledger 392 has the number of JPY"), "{told}");
+    assert_contains!(told, "ledger 392 has the number of JPY");
     bank.run("transfer post 30 --amount 7 --decimals 392=0,978=2", 0);
     bank.run("transfer post 31", 0);
     let told = bank.run("transfer make --debit 11 --credit 12 --amount max", 2);
-    assert!(told.contains("no flag limits it"), "{told}");
+    assert_contains!(told, "no flag limits it");
     assert_eq!([12, 22].map(|id| bank.balance(id)), ["700", "1200"]);
 }
 
@@ -458,11 +441,7 @@ fn a_trial_balance_adds_up_while_payments_go_on() {
                 .with_amount(1)
         };
         let payments = Vec::from_iter((next + 1..=next + 1_000).map(payment));
-        bank.client
-            .create_transfers(&payments)
-            .expect("room")
-            .wait()
-            .expect("an answer");
+        results_of(bank.client.create_transfers(&payments));
         next += 1_000;
     };
     (0..ACCOUNTS / 1_000).for_each(|_| pay());

@@ -74,7 +74,7 @@ fn cursor(line: &Value) -> &str {
 fn assert_ahead(output: std::io::Result<Output>, cause: &str) {
     let output = output.expect("the binary runs");
     let error = String::from_utf8_lossy(&output.stderr);
-    assert!(error.contains("E3014") && error.contains(cause), "{error}");
+    assert_contains!(error, "E3014", cause);
     assert_eq!((output.status.code(), output.stdout.len()), (Some(1), 0));
 }
 

@@ -4,7 +4,7 @@
 mod backups;
 
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 use std::sync::Arc;
 
 use cold::location::Location;
@@ -14,14 +14,16 @@ use cold::store::remote::Remote;
 use cold::tier::{Finished, JobId, Tier, stored};
 use serde_json::Value;
 
+use crate::command_line::command;
+use crate::processes::output_of;
+
 /// A Unix time in seconds that lies far in the future.
 const FAR: u64 = 4_000_000_000;
 
 /// Stores two segments of group 2 and one locked segment of group 40, and returns each segment with
 /// its bytes.
 fn fill(folder: &Path) -> Vec<(Segment, Vec<u8>)> {
-    let store = Remote::open(&Location::Folder(folder.into()), None, Arc::new(|| {}));
-    let mut tier = Tier::new(store.expect("the folder is there"), false, 64 << 20);
+    let mut tier = open_tier(folder);
     let mut files = Vec::new();
     for (group, nth) in [(2_u64, 0_u64), (2, 1), (40, 0)] {
         let file = format!("group {group}, segment {nth}. ")
@@ -50,6 +52,11 @@ fn fill(folder: &Path) -> Vec<(Segment, Vec<u8>)> {
     files
 }
 
+fn open_tier(folder: &Path) -> Tier<Remote> {
+    let store = Remote::open(&Location::Folder(folder.into()), None, Arc::new(|| {}));
+    Tier::new(store.expect("the folder is there"), false, 64 << 20)
+}
+
 fn finish(tier: &mut Tier<Remote>, id: JobId) -> Finished {
     loop {
         tier.turn(0, 1 << 20, &mut || 0);
@@ -62,11 +69,7 @@ fn finish(tier: &mut Tier<Remote>, id: JobId) -> Finished {
 }
 
 fn quorate(line: &str) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_quorate"))
-        .args(line.split_whitespace())
-        .env_clear()
-        .output()
-        .expect("the binary was built with this test")
+    output_of(&mut command(line))
 }
 
 fn json(output: &Output) -> Value {
@@ -75,8 +78,7 @@ fn json(output: &Output) -> Value {
 
 /// Stores 64 segments of group 2, with one entry each, under a manifest with pages.
 fn fill_pages(folder: &Path) {
-    let store = Remote::open(&Location::Folder(folder.into()), None, Arc::new(|| {}));
-    let mut tier = Tier::new(store.expect("the folder is there"), false, 64 << 20);
+    let mut tier = open_tier(folder);
     tier.allow_pages(2, PageSizes::new(16, 16));
     let mut known = Manifest::empty(2);
     for index in 1..=64_u64 {
@@ -185,15 +187,15 @@ fn a_damaged_and_a_missing_object_are_named() {
             .unwrap_or("none")
             .to_owned()
     };
-    assert!(damage(0).contains("damaged at byte 65536"), "{}", damage(0));
+    assert_contains!(damage(0), "damaged at byte 65536");
     assert_eq!(damage(1), "none");
-    assert!(damage(2).contains("no such object"), "{}", damage(2));
+    assert_contains!(damage(2), "no such object");
     let fetch = format!(
         "cold fetch {cold} --group 2 --index 1 --to {}/x",
         folder.path().display()
     );
     let told = String::from_utf8_lossy(&quorate(&fetch).stderr).into_owned();
-    assert!(told.contains("E6003"), "{told}");
+    assert_contains!(told, "E6003");
 }
 
 /// Damages one object at a time, and checks the results of verifying, listing and fetching it.
@@ -448,8 +450,8 @@ fn addresses_that_name_no_place_are_refused() {
     ] {
         // `start` skips the `file` case, because a node creates a missing folder.
         let start = (!address.starts_with("file")).then(|| format!("start --admin none {node}"));
-        for command in start.into_iter().chain(["cold ls".to_owned()]) {
-            let run = quorate(&format!("{command} --cold {address}"));
+        for verb in start.into_iter().chain(["cold ls".to_owned()]) {
+            let run = quorate(&format!("{verb} --cold {address}"));
             let told = String::from_utf8_lossy(&run.stderr).into_owned();
             assert!(
                 run.status.code() == Some(2) && told.contains("E6001"),

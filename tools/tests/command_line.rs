@@ -200,13 +200,9 @@ fn the_doctor_answers_in_json_and_in_text() {
 fn the_doctor_ends_with_4_where_the_data_folder_is_missing() {
     let run = quorate("doctor --duration 1ms --data-dir /nowhere/at/all");
     assert_eq!(run.exit_code, Some(4));
-    assert!(run.stdout.contains("fatal  data folder"), "{}", run.stdout);
+    assert_contains!(run.stdout, "fatal  data folder");
     let fixes = quorate("doctor --duration 1ms --data-dir /nowhere/at/all --fix");
-    assert!(
-        fixes.stdout.contains("\nmkdir -p '/nowhere/at/all'\n"),
-        "{}",
-        fixes.stdout
-    );
+    assert_contains!(fixes.stdout, "\nmkdir -p '/nowhere/at/all'\n");
 }
 
 #[test]

@@ -11,7 +11,8 @@ use zerocopy::IntoBytes;
 
 use crate::cluster::Cluster;
 use crate::processes::{
-    count_found, create_accounts, create_transfers, eventually, files_below, transfers, until,
+    archive_files, count_found, create_accounts, create_transfers, eventually, files_below,
+    transfers, until,
 };
 
 /// The number of transfers in a request, which take about a mebibyte.
@@ -41,13 +42,6 @@ pub(crate) fn flip(path: &Path, offset: u64) -> u8 {
 fn byte_at(path: &Path, offset: u64) -> u8 {
     let bytes = fs::read(path).expect("it is there");
     bytes[usize::try_from(offset).expect("a small file")]
-}
-
-/// Lists the finished chapters of a node.
-fn chapters(folder: &Path) -> Vec<PathBuf> {
-    let mut paths = files_below(folder);
-    paths.retain(|path| path.to_string_lossy().contains("chapter-") && path.extension().is_none());
-    paths
 }
 
 /// Waits until the status of a node meets a condition, and returns that status.
@@ -97,8 +91,10 @@ fn what_is_corrupted_in_logs_and_chapters_is_put_right_by_the_peers() {
     // A chapter is corrupted on each node in turn.
     let mut corrupted = Vec::new();
     for (node, folder) in folders.iter().enumerate() {
-        status_when(&cluster, node, |_| chapters(folder).len() > 1);
-        let path = chapters(folder).remove(node % 2);
+        status_when(&cluster, node, |_| {
+            archive_files(folder, "chapter-").len() > 1
+        });
+        let path = archive_files(folder, "chapter-").remove(node % 2);
         let was = flip(&path, 12_345);
         let said = status_when(&cluster, node, |said| {
             has_counted(said, "chapters_repaired")
@@ -160,7 +156,7 @@ fn what_rotted_unseen_before_a_start_is_found_and_put_right_while_the_node_serve
         all_have("image", applied)
     });
     cluster.kill_all();
-    let chapter = chapters(&cluster.folder_of(1)).remove(0);
+    let chapter = archive_files(&cluster.folder_of(1), "chapter-").remove(0);
     let was = flip(&chapter, 12_345);
     hide_the_change(&cluster.folder_of(1), 0, &chapter);
     cluster.start_all("");

@@ -2,10 +2,9 @@
 //! transaction must be atomic, and no money may be created or lost.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::time::Duration;
 
 use engine::clock::SystemClock;
-use engine::{Client, GroupId, Layout, LedgerClient, LedgerClientError};
+use engine::{Client, GroupId, Layout, LedgerClient};
 use ledger::account::Account;
 use ledger::instruction::operation;
 use ledger::status::{CreateResult, CreateTransferStatus};
@@ -14,7 +13,7 @@ use ledger::transfer::{Transfer, TransferFlags};
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::cluster::Cluster;
-use crate::processes::until;
+use crate::processes::{results_of, until};
 
 const GROUPS: u64 = 4;
 const CLIENTS: u128 = 4;
@@ -51,21 +50,6 @@ fn chain(client: u128, number: u64) -> Vec<Transfer> {
         .collect()
 }
 
-fn wait<T>(
-    pending: Result<engine::Pending<T>, LedgerClientError>,
-) -> Result<Vec<T>, LedgerClientError>
-where
-    T: zerocopy::FromBytes
-        + zerocopy::Immutable
-        + zerocopy::KnownLayout
-        + zerocopy::Unaligned
-        + Copy,
-{
-    pending?
-        .wait_for(Duration::from_secs(60))
-        .map(|results| results.to_vec())
-}
-
 /// Sends chains until `KILLS` nodes have been killed. Returns the number of chains sent, and the
 /// numbers of the chains that were reported as created.
 fn pay(
@@ -86,8 +70,7 @@ fn pay(
             ledger = connect();
             continue;
         }
-        let results: Vec<CreateResult> =
-            wait(ledger.create_transfers(&events)).expect("an answer in the end");
+        let results: Vec<CreateResult> = results_of(ledger.create_transfers(&events));
         let statuses: Vec<u32> = results.iter().map(|result| result.status.get()).collect();
         let all = statuses.iter().all(|status| *status == CREATED);
         assert!(
@@ -106,7 +89,7 @@ fn sums(ledger: &LedgerClient) -> Vec<Account> {
     let ids: Vec<u128> = (1..=GROUPS as u32)
         .flat_map(|ledger| [account(ledger, 1), account(ledger, 2)])
         .collect();
-    let accounts: Vec<Account> = wait(ledger.lookup_accounts(&ids)).expect("an answer");
+    let accounts: Vec<Account> = results_of(ledger.lookup_accounts(&ids));
     assert_eq!(accounts.len(), ids.len());
     accounts
 }
@@ -115,7 +98,7 @@ fn create_accounts(admin: &LedgerClient) {
     let accounts: Vec<Account> = (1..=GROUPS as u32)
         .flat_map(|ledger| [1, 2].map(|side| Account::new(account(ledger, side), ledger, 1)))
         .collect();
-    let told = wait(admin.create_accounts(&accounts)).expect("an answer");
+    let told = results_of(admin.create_accounts(&accounts));
     assert!(told.iter().all(|result| result.status.get() == CREATED));
 }
 
@@ -210,7 +193,7 @@ fn check(admin: &LedgerClient, layout: Layout, sent: &[(u64, Vec<u64>)]) {
         for number in 1..=*count {
             let events = chain(client, number);
             let ids: Vec<u128> = events.iter().map(|event| event.id.get()).collect();
-            let found: Vec<Transfer> = wait(admin.lookup_transfers(&ids)).expect("an answer");
+            let found: Vec<Transfer> = results_of(admin.lookup_transfers(&ids));
             let is_told = created.contains(&number);
             assert!(
                 found.len() == ids.len() || found.is_empty() && !is_told,

@@ -7,7 +7,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
 use engine::clock::SystemClock;
 use engine::{Client, GroupId};
@@ -20,7 +19,7 @@ use wal::inspect::{self, FileStatus};
 use zerocopy::IntoBytes;
 
 use crate::cluster::Cluster;
-use crate::processes::{CLUSTER, PATIENCE, quorate, transfers, until};
+use crate::processes::{CLUSTER, PATIENCE, outcome, quorate, transfers, until};
 
 /// Starts a single-node cluster with two cores and two groups.
 fn start(id: u64, flags: &str) -> Cluster {
@@ -129,14 +128,7 @@ fn exchange(one: &Path, other: &Path) {
 }
 
 fn told(arguments: &[&str]) -> (Option<i32>, String) {
-    let mut command = quorate(arguments);
-    let output = command
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .output()
-        .expect("it runs");
-    let text = [output.stdout, output.stderr].concat();
-    (output.status.code(), String::from_utf8(text).expect("text"))
+    outcome(&mut quorate(arguments))
 }
 
 fn json(arguments: &[&str]) -> (Option<i32>, Value) {
@@ -229,6 +221,10 @@ impl Made {
             offset -= 4096;
         }
         offset
+    }
+
+    fn archive_file(&self, name: Name) -> PathBuf {
+        self.dir.join("core-000/archive").join(name.to_string())
     }
 
     fn log(&self, slot: u32) -> PathBuf {
@@ -393,7 +389,7 @@ fn torn_and_foreign_logs(base: &Path, made: &Made) {
         let torn = report["cores"][0]["torn_tail"]
             .as_str()
             .expect("it is told");
-        assert!(torn.contains(&block.to_string()), "{torn}");
+        assert_contains!(torn, &block.to_string());
         let upto = report["cores"][0]["groups"]["0"]["last_index"].as_u64();
         assert_eq!(upto, Some(last.index - 1), "{report}");
     });
@@ -409,7 +405,7 @@ fn torn_and_foreign_logs(base: &Path, made: &Made) {
                 words.iter().all(|word| text.contains(word)),
                 "{words:?}: {text}"
             );
-            assert!(text.contains("fix "), "{text}");
+            assert_contains!(text, "fix ");
         }
     };
     with_copy(base, made, |made| {
@@ -465,21 +461,14 @@ fn archive_damage(report: &Value, file: &Path) -> Value {
 
 fn damaged_manifests(base: &Path, made: &Made) {
     let name = *archived(&made.dir, FileKind::Manifest).last().expect("one");
-    let (exit, report) = json(&[
-        "inspect",
-        "manifest",
-        "--data-dir",
-        &made.dir.display().to_string(),
-    ]);
+    let dir = made.dir.display().to_string();
+    let (exit, report) = json(&["inspect", "manifest", "--data-dir", &dir]);
     assert_eq!(exit, Some(0), "{report}");
     let image = Name {
         kind: FileKind::Snapshot,
         ..name
     };
-    let path = |made: &Made, name: Name| {
-        let archive = made.dir.join("core-000").join("archive");
-        archive.join(name.to_string())
-    };
+
     type Harm<'a> = &'a dyn Fn(&Path);
     let end = |path: &Path| fs::metadata(path).expect("a file").len();
     let cases: [(&str, Name, Harm<'_>, &str); 8] = [
@@ -540,7 +529,7 @@ fn damaged_manifests(base: &Path, made: &Made) {
     ];
     for (case, name, harm, said) in cases {
         with_copy(base, made, |made| {
-            let path = path(made, name);
+            let path = made.archive_file(name);
             harm(&path);
             let dir = made.dir.display().to_string();
             let (exit, report) = json(&["inspect", "manifest", "--data-dir", &dir]);
@@ -567,11 +556,8 @@ fn damaged_manifests(base: &Path, made: &Made) {
 fn damaged_sealed_files(base: &Path, made: &Made) {
     let names = archived(&made.dir, FileKind::Sealed);
     let (one, two) = (names[0], names[1]);
-    let path = |made: &Made, name: Name| {
-        let archive = made.dir.join("core-000").join("archive");
-        archive.join(name.to_string())
-    };
-    let whole = fs::read(path(made, one)).expect("a file");
+
+    let whole = fs::read(made.archive_file(one)).expect("a file");
     let reader = sealed::SegmentReader::open(&whole[..]).expect("it is sound");
     let (last, blocks) = (reader.last(), reader.blocks());
     let block = reader.block_bytes(blocks / 2).expect("a block");
@@ -640,7 +626,7 @@ fn damaged_sealed_files(base: &Path, made: &Made) {
     };
     for (case, harm, part, offset) in cases {
         with_copy(base, made, |made| {
-            let path = path(made, one);
+            let path = made.archive_file(one);
             harm(&path);
             let damage = integrity(case, made, &path, part, offset);
             if case == "payload" {
@@ -655,15 +641,12 @@ fn damaged_sealed_files(base: &Path, made: &Made) {
         });
     }
     with_copy(base, made, |made| {
-        let (one, two) = (path(made, one), path(made, two));
+        let (one, two) = (made.archive_file(one), made.archive_file(two));
         exchange(&one, &two);
         for path in [&one, &two] {
             let damage = integrity("exchanged", made, path, "the whole file", Some(0));
             let problem = damage["problem"].as_str().expect("words");
-            assert!(
-                problem.contains("which does not match its name"),
-                "{problem}"
-            );
+            assert_contains!(problem, "which does not match its name");
         }
     });
 }

@@ -210,8 +210,8 @@ fn payments_to_a_region_that_is_cut_off_hold_up_no_local_one() {
     }));
     let mut local = Http::to(api);
     let chain = json!([
-        flagged(transfer(3, (101, 102), 1, 1000), "linked"),
-        transfer(4, (102, 101), 1, 1000)
+        flagged(transfer(3, 101, 102, 1, 1000), "linked"),
+        transfer(4, 102, 101, 1, 1000)
     ]);
     assert_eq!(local.write("/v1/transfers", &chain), ["created"; 2]);
     let last = waiting.last().expect("there are twelve").0.get_ref();

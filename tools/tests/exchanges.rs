@@ -1,28 +1,15 @@
 //! Tests `quorate bench exchanges` on a real node.
 
-use std::process::Command;
+use serde_json::json;
 
-use serde_json::{Value, json};
+use crate::shell::Shell;
 
 #[test]
 fn the_benchmark_proves_exchanges_and_compares_them_with_plain_transfers() {
     let base = tempfile::tempdir().expect("a temporary folder");
-    let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
-        .args([
-            "bench",
-            "--exchanges",
-            "--io",
-            "threads",
-            "--output",
-            "json",
-        ])
-        .args(["--clients", "2", "--batch", "200", "--accounts", "100"])
-        .args(["--duration", "500ms", "--warmup", "0s", "--data-dir"])
-        .arg(base.path())
-        .output()
-        .expect("the binary runs");
-    assert!(output.status.success(), "{output:?}");
-    let report: Value = serde_json::from_slice(&output.stdout).expect("a document");
+    let load = "--clients 2 --batch 200 --accounts 100 --duration 500ms --warmup 0s";
+    let line = format!("bench --exchanges --io threads --data-dir . {load}");
+    let report = Shell::new(base.path()).json(&line);
     assert_eq!(report["faults"], json!([]));
     assert_eq!(report["batch"], 100);
     assert!(report["verified"].as_u64() >= Some(200), "{report}");

@@ -134,15 +134,14 @@ fn told_by_the_tool(shell: &Shell) {
         "{report:#}"
     );
     let text = shell.run("status").1;
-    for said in [
+    assert_contains!(
+        text,
         "entries stored",
         "bytes stored",
         "repeated",
         "hits",
         "unused",
-    ] {
-        assert!(text.contains(said), "{said}: {text}");
-    }
+    );
     // The command may ask a node that has not dropped the first entry yet.
     let report = shell.until("history --count 1", |_, report| {
         report["gaps"][0].is_object()

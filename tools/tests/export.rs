@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Stdio};
 
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use parquet::record::Field;
@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::cluster::Cluster;
 use crate::http::client::Http;
 use crate::http::{alone, flagged, open_accounts, transfer};
-use crate::processes::{Ends, files_below, output_of, quorate, until};
+use crate::processes::{Ends, files_below, outcome, quorate, until};
 
 pub(crate) type Row = BTreeMap<String, Field>;
 
@@ -79,12 +79,11 @@ fn command(source: &str, lake: &Path) -> Command {
 }
 
 fn export(source: &str, lake: &Path) -> String {
-    let Output { stdout, stderr, .. } = output_of(&mut command(source, lake));
-    String::from_utf8([stdout, stderr].concat()).expect("it is text")
+    outcome(&mut command(source, lake)).1
 }
 
 fn pay(http: &mut Http, ids: std::ops::Range<u64>) {
-    let payment = |id| transfer(id, [(1, 2), (3, 4)][id as usize % 2], id, 1 + id as u32 % 2);
+    let payment = |id: u64| transfer(id, 1 + id % 2 * 2, 2 + id % 2 * 2, id, 1 + id as u32 % 2);
     let statuses = http.write("/v1/transfers", &ids.map(payment).collect());
     assert!(statuses.iter().all(|status| status == "created"));
 }
@@ -103,7 +102,7 @@ fn the_nodes_and_the_store_give_the_same_files_and_a_second_export_adds_only_wha
     );
     open_accounts(&mut http);
     pay(&mut http, 10..6_000);
-    let mut huge = transfer(6_000, (3, 4), 0, 2);
+    let mut huge = transfer(6_000, 3, 4, 0, 2);
     huge["amount"] = (u128::MAX / 2).to_string().into();
     let post = flagged(
         json!({ "id": 6_002, "pending_id": 6_001, "amount": 3 }),
@@ -111,9 +110,9 @@ fn the_nodes_and_the_store_give_the_same_files_and_a_second_export_adds_only_wha
     );
     let events = json!([
         huge,
-        flagged(transfer(6_001, (1, 2), 9, 1), "pending"),
+        flagged(transfer(6_001, 1, 2, 9, 1), "pending"),
         post,
-        transfer(7, (1, 99), 1, 1)
+        transfer(7, 1, 99, 1, 1)
     ]);
     http.post("/v1/transfers", &events);
     assert!(export(&nodes, &lake).starts_with("wrote 5,993 new transfers and 4 accounts"));
@@ -196,7 +195,7 @@ fn each_day_has_its_own_files() {
     }
     for times in [&[DAY - 1, DAY][..], &[2 * DAY - 1, 2 * DAY], &[40 * DAY]] {
         for time in times {
-            import("/v1/transfers", transfer(*time, (1, 2), 5, 2), *time);
+            import("/v1/transfers", transfer(*time, 1, 2, 5, 2), *time);
         }
         assert!(export(&format!("--addresses={address}"), &lake).starts_with("wrote"));
     }

@@ -157,7 +157,7 @@ impl Bank {
     /// Sends a new transfer, which must get this status from the model too.
     #[track_caller]
     fn pay(&mut self, accounts: (u128, u128), amount: u128, status: Status) -> Transfer {
-        let transfer = self.model.transfer(accounts, amount);
+        let transfer = self.model.transfer(accounts.0, accounts.1, amount);
         assert_eq!(self.send(&[transfer]), status);
         transfer
     }

@@ -16,8 +16,8 @@ use zerocopy::IntoBytes;
 
 use crate::cluster::Cluster;
 use crate::processes::{
-    PATIENCE, count_found, create_accounts, create_transfers, eventually, large_transfers,
-    output_of, quorate, status, until,
+    PATIENCE, archive_files, count_found, create_accounts, create_transfers, document_of,
+    eventually, large_transfers, quorate, status, until,
 };
 use crate::shell::words;
 
@@ -26,9 +26,7 @@ const BATCH: u128 = 8_000;
 const ROUNDS: usize = 3;
 
 pub(crate) fn json(arguments: &[&str]) -> Value {
-    let output = output_of(quorate(arguments).args(["--output", "json"]));
-    serde_json::from_slice(&output.stdout)
-        .unwrap_or_else(|error| panic!("{arguments:?}: {error}: {output:?}"))
+    document_of(quorate(arguments).args(["--output", "json"]))
 }
 
 /// Returns the first and last index of each segment in the object store's manifest.
@@ -43,11 +41,7 @@ pub(crate) fn stored(cold: &str) -> Vec<(u64, u64)> {
 
 /// Returns the first and last index of each sealed segment on a node's disk.
 fn sealed(dir: &Path) -> BTreeMap<u64, u64> {
-    let archive = dir.join("core-000/archive");
-    let files = std::fs::read_dir(archive).expect("an archive");
-    let paths = files.map(|file| file.expect("a file").path());
-    let sealed = paths.filter(|path| path.to_string_lossy().contains("/sealed-"));
-    let whole = sealed.filter(|path| path.extension().is_none());
+    let whole = archive_files(dir, "sealed-").into_iter();
     let open = |path: std::path::PathBuf| {
         let bytes = std::fs::read(&path).expect("it is there");
         let segment = sealed::SegmentReader::open(bytes).expect("it is sound");

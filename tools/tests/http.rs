@@ -16,7 +16,7 @@ use self::client::{Http, JSON, column};
 use crate::cluster::Cluster;
 use crate::processes::{output_of, quorate, until};
 
-pub(crate) fn transfer(id: u64, (debit, credit): (u64, u64), amount: u64, ledger: u32) -> Value {
+pub(crate) fn transfer(id: u64, debit: u64, credit: u64, amount: u64, ledger: u32) -> Value {
     json!({
         "id": id, "debit_account_id": debit, "credit_account_id": credit, "amount": amount,
         "ledger": ledger, "code": 1,
@@ -72,14 +72,14 @@ fn any_node_serves_every_operation() {
     let [mut one, mut two, mut three] = [0, 1, 2].map(|node| Http::of(&cluster, node));
     open_accounts(&mut one);
     let exchange = json!([
-        flagged(transfer(10, (1, 2), 50, 1), "linked"),
-        transfer(11, (3, 4), 60, 2)
+        flagged(transfer(10, 1, 2, 50, 1), "linked"),
+        transfer(11, 3, 4, 60, 2)
     ]);
     let made = two.post("/v1/transfers?copies=3", &exchange);
     assert_eq!(column(&made, "status"), ["created"; 2]);
     assert_eq!(three.write("/v1/transfers", &exchange)[0], "exists");
     assert_eq!(
-        one.write("/v1/transfers", &json!([transfer(12, (2, 1), 70, 1)])),
+        one.write("/v1/transfers", &json!([transfer(12, 2, 1, 70, 1)])),
         ["exceeds_credits"]
     );
     let limit = json!([{ "id": 13, "account_id": 2, "ledger": 1, "amount": "20" }]);
@@ -91,7 +91,7 @@ fn any_node_serves_every_operation() {
         json!({ "id": 15, "pending_id": 14, "amount": "max" }),
         "post_pending_transfer",
     );
-    let both = json!([flagged(transfer(14, (2, 1), 70, 1), "pending"), post]);
+    let both = json!([flagged(transfer(14, 2, 1, 70, 1), "pending"), post]);
     assert_eq!(three.write("/v1/transfers", &both), ["created"; 2]);
 
     let account = two.get("/v1/accounts/2?max_staleness_ms=0");
@@ -138,7 +138,7 @@ fn a_timeout_says_that_the_outcome_is_unknown_and_a_repetition_pays_nothing_twic
     let (mut one, mut two) = (Http::of(&cluster, 0), Http::of(&cluster, 1));
     open_accounts(&mut one);
     cluster.kill(2);
-    let payment = json!([transfer(10, (1, 2), 50, 1)]);
+    let payment = json!([transfer(10, 1, 2, 50, 1)]);
     let (status, problem) = one.ask(
         "POST /v1/transfers?copies=3&timeout_ms=1000",
         JSON,
@@ -152,7 +152,7 @@ fn a_timeout_says_that_the_outcome_is_unknown_and_a_repetition_pays_nothing_twic
     assert!(again == ["exists"] || again == ["created"], "{again:?}");
     // The write that waits for its third copy holds up no other.
     assert_eq!(
-        one.write("/v1/transfers", &json!([transfer(11, (1, 2), 1, 1)])),
+        one.write("/v1/transfers", &json!([transfer(11, 1, 2, 1, 1)])),
         ["created"]
     );
     assert_eq!(one.get("/v1/accounts/2")["credits_posted"], "51");
@@ -164,7 +164,7 @@ fn mistakes_and_web_pages_are_refused_with_their_cause_and_change_nothing() {
     open_accounts(&mut http);
     let (pay, valid) = (
         "POST /v1/transfers",
-        json!([transfer(10, (1, 2), 50, 1)]).to_string(),
+        json!([transfer(10, 1, 2, 50, 1)]).to_string(),
     );
     let half_valid = valid.replace("}]", r#"}, {"id": 11, "amount": 1.5}]"#);
     let (too_many, too_long) = (json!(vec![1; 8190]).to_string(), " ".repeat(9 << 20));
@@ -250,7 +250,7 @@ fn requests_beyond_the_memory_of_their_kind_get_429_and_payments_go_on() {
         (429, 429)
     );
     assert_eq!(
-        http.write("/v1/transfers", &json!([transfer(10, (1, 2), 50, 1)])),
+        http.write("/v1/transfers", &json!([transfer(10, 1, 2, 50, 1)])),
         ["created"]
     );
     drop(waiting);
@@ -264,9 +264,9 @@ fn pages_events_and_the_command_give_the_same_complete_stream() {
     let (cluster, mut http) = alone("");
     open_accounts(&mut http);
     let payments = (10..60).map(|id| match id % 3 {
-        0 => transfer(id, (1, 2), id, 1),
-        1 => transfer(id, (3, 4), id, 2),
-        _ => transfer(id, (3, 99), id, 2),
+        0 => transfer(id, 1, 2, id, 1),
+        1 => transfer(id, 3, 4, id, 2),
+        _ => transfer(id, 3, 99, id, 2),
     });
     http.post("/v1/transfers", &payments.collect());
     http.post(
@@ -309,7 +309,7 @@ fn pages_events_and_the_command_give_the_same_complete_stream() {
     assert_eq!(events.ask("GET /v1/changes", &headers, "").0, 200);
     let line = format!("GET /v1/changes?wait_ms=60000&after={cursor}");
     poll.send(&line, "", "").expect("it is open");
-    http.post("/v1/transfers", &json!([transfer(61, (3, 4), 1, 2)]));
+    http.post("/v1/transfers", &json!([transfer(61, 3, 4, 1, 2)]));
     let (_, page) = poll.receive().expect("the change has come");
     assert_eq!(page["changes"][0]["transfer"]["id"], "61");
     let mut field = |name| {

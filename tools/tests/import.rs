@@ -5,21 +5,19 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
-use std::time::Duration;
+use std::process::{Command, Stdio};
 
 use engine::LedgerClient;
 use ledger::account::{Account, AccountFlags};
 use ledger::filter::QueryFilter;
 use ledger::status::{CreateAccountStatus, CreateResult, CreateTransferStatus};
 use ledger::transfer::{Transfer, TransferFlags as Flags};
-use serde_json::Value;
 use zerocopy::FromZeros;
 
 use crate::caller::{self, Caller, account, transfer};
 use crate::cluster::{Cluster, await_port};
 use crate::ports::free_address;
-use crate::processes::{CLUSTER, Ends, quorate, until};
+use crate::processes::{CLUSTER, Ends, document_of, quorate, results_of, until};
 
 /// The number of plain payments, which is more than fits into two requests.
 const PAYMENTS: u128 = 20_000;
@@ -196,26 +194,13 @@ fn import_from(number: u64, source: &Source, addresses: &str, more: &[&str]) -> 
     let (from, number) = (source.address.to_string(), number.to_string());
     let cluster = CLUSTER.to_string();
     let mut command = quorate(&["import", "--from", &from, "--from-cluster", &number]);
-    command.args([
-        "--cluster",
-        &cluster,
-        "--addresses",
-        addresses,
-        "--output",
-        "json",
-    ]);
+    command.args(["--cluster", &cluster, "--addresses", addresses]);
+    command.args(["--output", "json"]);
     command
         .args(more)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
     command
-}
-
-fn told(command: &mut Command) -> Value {
-    let output: Output = command.output().expect("the binary runs");
-    let text = String::from_utf8_lossy(&output.stdout);
-    let document = serde_json::from_str(&text);
-    document.unwrap_or_else(|error| panic!("{error}: {output:?}"))
 }
 
 fn newest(client: &LedgerClient, limit: u32) -> Vec<Transfer> {
@@ -224,13 +209,7 @@ fn newest(client: &LedgerClient, limit: u32) -> Vec<Transfer> {
         flags: QueryFilter::REVERSED.into(),
         ..QueryFilter::new_zeroed()
     };
-    let found = client.query_transfers(&filter).expect("room");
-    found.wait_for(Duration::from_secs(60)).expect("an answer")
-}
-
-fn find(client: &LedgerClient, ids: &[u128]) -> Vec<Transfer> {
-    let found = client.lookup_transfers(ids).expect("room");
-    found.wait_for(Duration::from_secs(60)).expect("an answer")
+    results_of(client.query_transfers(&filter))
 }
 
 #[test]
@@ -252,8 +231,8 @@ fn a_cluster_moves_in_with_its_history_however_often_it_is_interrupted() {
 
     let mut dry = import(&source, &addresses, &["--dry-run"]);
     let progress = String::from_utf8(dry.output().expect("it runs").stderr).expect("text");
-    assert!(progress.contains("transfers of the history"), "{progress}");
-    let plan = told(&mut dry);
+    assert_contains!(progress, "transfers of the history");
+    let plan = document_of(&mut dry);
     assert_eq!(
         (plan["expired"].as_u64(), plan["open"].as_u64()),
         (Some(1), Some(4)),
@@ -268,16 +247,16 @@ fn a_cluster_moves_in_with_its_history_however_often_it_is_interrupted() {
     until("something is there", || !newest(&client, 1).is_empty());
     first.kill().expect("it is ours");
     first.wait().expect("it was killed");
-    let ahead = told(&mut import(&source, &addresses, &["--ahead"]));
+    let ahead = document_of(&mut import(&source, &addresses, &["--ahead"]));
     assert_eq!(ahead["complete"], false, "{ahead}");
     assert!(
-        find(&client, &[44]).is_empty(),
+        results_of(client.lookup_transfers(&[44])).is_empty(),
         "it was made after one that is still open"
     );
 
     create(&mut caller, &[transfer(50, 1, 1, 2)]);
     for _ in 0..2 {
-        let whole = told(&mut import(&source, &addresses, &[]));
+        let whole = document_of(&mut import(&source, &addresses, &[]));
         assert_eq!(whole["complete"], true, "{whole}");
         assert_eq!(
             (whole["accounts"].as_u64(), whole["open"].as_u64()),
@@ -291,9 +270,8 @@ fn a_cluster_moves_in_with_its_history_however_often_it_is_interrupted() {
     // A transfer that exists only in the target makes the import fail. If the source has the same
     // id in another ledger, only the final comparison of balances detects it.
     for (id, code, cause) in [(21, "E4015", "1: debits_posted differs"), (51, "E4013", "")] {
-        let paid = client.create_transfers(&[transfer(id, 1, 1, 2)]);
-        paid.expect("room").wait().expect("an answer");
-        let differs = told(&mut import(&source, &addresses, &[]));
+        results_of(client.create_transfers(&[transfer(id, 1, 1, 2)]));
+        let differs = document_of(&mut import(&source, &addresses, &[]));
         assert_eq!(differs["error"]["code"], code, "{differs}");
         assert!(differs.to_string().contains(cause), "{differs}");
     }
@@ -305,14 +283,14 @@ fn repeat(client: &LedgerClient, source: &mut Caller, sent: &(Vec<Account>, Vec<
         results.iter().map(|result| result.status.get()).collect()
     };
     let (accounts, transfers) = sent;
-    let results = client.create_accounts(accounts).expect("room").wait();
+    let results = results_of(client.create_accounts(accounts));
     let expected = source.create_accounts(accounts);
-    assert_eq!(statuses(results.expect("an answer")), expected);
+    assert_eq!(statuses(results), expected);
     assert_eq!(expected[0], CreateAccountStatus::Exists.number());
 
-    let results = client.create_transfers(transfers).expect("room").wait();
+    let results = results_of(client.create_transfers(transfers));
     let expected = source.create_transfers(transfers);
-    assert_eq!(statuses(results.expect("an answer")), expected);
+    assert_eq!(statuses(results), expected);
     // The first event of a repeated chain already exists, which fails the chain's other events.
     let repeated = [
         CreateTransferStatus::Exists,
@@ -328,7 +306,7 @@ fn repeat(client: &LedgerClient, source: &mut Caller, sent: &(Vec<Account>, Vec<
 /// Checks the transfers that the import has to alter, such as cross-group chains and open pending
 /// transfers, and one plain transfer, which must keep its timestamp.
 fn check(client: &LedgerClient, caller: &mut Caller) {
-    let found = find(client, &[20, 22, 23, 24, 25, 35, 50, 1_005]);
+    let found = results_of(client.lookup_transfers(&[20, 22, 23, 24, 25, 35, 50, 1_005]));
     let flags: Vec<Flags> = found.iter().map(Transfer::flags).collect();
     let linked = Flags::LINKED | Flags::IMPORTED;
     assert_eq!(
@@ -355,12 +333,12 @@ fn what_is_no_source_and_what_is_no_place_to_move_in_is_told() {
     let address = cluster.address(0).to_string();
     let client = LedgerClient::new(cluster.layout()).expect("a client");
     assert!(newest(&client, 1).is_empty(), "the nodes have started");
-    let empty = told(&mut import(&source, &address, &[]));
+    let empty = document_of(&mut import(&source, &address, &[]));
     assert_eq!(empty["error"]["code"], "E4085", "{empty}");
     let mut caller = source.caller(7);
     caller.create_accounts(&[account(1, 1), account(2, 1)]);
     create(&mut caller, &[transfer(1, 1, 1, 2)]);
-    let told_other = told(&mut import_from(
+    let told_other = document_of(&mut import_from(
         78,
         &source,
         &address,
@@ -370,13 +348,10 @@ fn what_is_no_source_and_what_is_no_place_to_move_in_is_told() {
     let fix = told_other["error"]["fix"][1].as_str().unwrap_or_default();
     assert!(fix.contains("--from-cluster"), "{told_other}");
 
-    let own = client
-        .create_accounts(&[account(9, 1)])
-        .expect("room")
-        .wait();
-    assert_eq!(own.expect("an answer").len(), 1);
-    let refused = told(&mut import(&source, &address, &[]));
+    let own = results_of(client.create_accounts(&[account(9, 1)]));
+    assert_eq!(own.len(), 1);
+    let refused = document_of(&mut import(&source, &address, &[]));
     assert_eq!(refused["error"]["code"], "E4013", "{refused}");
     let cause = refused["error"]["cause"].as_str().unwrap_or_default();
-    assert!(cause.contains("account 9"), "{cause}");
+    assert_contains!(cause, "account 9");
 }

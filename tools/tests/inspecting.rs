@@ -2,23 +2,16 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 
 use sealed::{Entry, SegmentReader, SegmentSpec, SegmentWriter, Taken};
 use serde_json::Value;
 
+use crate::command_line::command;
+use crate::processes::outcome;
+
 /// Runs `quorate debug inspect`, and returns its exit code and its output.
 fn inspect(arguments: &[&str]) -> (Option<i32>, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
-        .arg("inspect")
-        .args(arguments)
-        .env_clear()
-        .stdin(Stdio::null())
-        .output()
-        .expect("the binary was built with this test");
-    let text = [output.stdout, output.stderr].concat();
-    let text = String::from_utf8(text).expect("the binary writes text");
-    (output.status.code(), text)
+    outcome(command("inspect").args(arguments))
 }
 
 fn json(arguments: &[&str]) -> Value {
@@ -63,8 +56,9 @@ fn a_sound_segment_is_described() {
     let path = write(folder.path(), "a", &segment());
     let (exit, told) = inspect(&["segment", text(&path)]);
     assert_eq!(exit, Some(0), "{told}");
-    assert!(
-        told.contains("group 7 of cluster c1, entries 100 to 399, terms 3 from 100, 4 from 200")
+    assert_contains!(
+        told,
+        "group 7 of cluster c1, entries 100 to 399, terms 3 from 100, 4 from 200"
     );
     let document = json(&["segment", text(&path)]);
     assert_eq!(document["kind"], "segment");
@@ -90,16 +84,10 @@ fn damaged_blocks_are_all_named_with_place_group_entries_and_what_to_do() {
     assert_eq!(exit, Some(3), "{told}");
     for (place, block) in places.iter().zip([1, 3]) {
         let named = format!("DAMAGE block {block} at byte {place}");
-        assert!(told.contains(&named), "{told}");
+        assert_contains!(told, &named);
     }
-    assert!(
-        told.contains("its checksum does not match; group 7, entries 1"),
-        "{told}"
-    );
-    assert!(
-        told.contains("fix: fetch the file from a replica"),
-        "{told}"
-    );
+    assert_contains!(told, "its checksum does not match; group 7, entries 1");
+    assert_contains!(told, "fix: fetch the file from a replica");
     let document = json(&["segment", text(&path)]);
     let damage = document["damage"].as_array().expect("a list");
     assert_eq!(
@@ -116,13 +104,13 @@ fn files_without_their_ends_are_told_as_far_as_they_name_themselves() {
     let cut = write(folder.path(), "cut", &bytes[..bytes.len() - 100]);
     let (exit, told) = inspect(&["segment", text(&cut)]);
     assert_eq!(exit, Some(3), "{told}");
-    assert!(told.contains("group 7, entries 100 to ?"), "{told}");
+    assert_contains!(told, "group 7, entries 100 to ?");
     let mut headless = bytes;
     headless[3] ^= 1;
     let headless = write(folder.path(), "headless", &headless);
     let (exit, told) = inspect(&["segment", text(&headless)]);
     assert_eq!(exit, Some(3), "{told}");
-    assert!(told.contains("DAMAGE the header at byte 0"), "{told}");
+    assert_contains!(told, "DAMAGE the header at byte 0");
     let other = write(folder.path(), "other", b"neither");
     let (exit, told) = inspect(&["segment", text(&other)]);
     assert!(exit == Some(1) && told.contains("E3013"), "{told}");
@@ -143,10 +131,7 @@ fn the_sealed_files_below_a_folder_are_found_and_checked() {
     write(&deep, "d.partial", &whole[..whole.len() - 1]);
     let (exit, told) = inspect(&["integrity", text(folder.path())]);
     assert_eq!(exit, Some(0), "{told}");
-    assert!(
-        told.contains("2 sealed segments") && told.contains("2 files of other kinds"),
-        "{told}"
-    );
+    assert_contains!(told, "2 sealed segments", "2 files of other kinds");
     let mut damaged = segment();
     let sound = SegmentReader::open(&damaged[..]).expect("sound");
     let stored = sound.block_bytes(1).expect("a block");
@@ -155,9 +140,10 @@ fn the_sealed_files_below_a_folder_are_found_and_checked() {
     let damaged = write(&deep, "c", &damaged);
     let (exit, told) = inspect(&["integrity", text(folder.path())]);
     assert_eq!(exit, Some(3), "{told}");
-    assert!(
-        told.contains(text(&damaged)) && told.contains(&format!("DAMAGE block 1 at byte {place}")),
-        "{told}"
+    assert_contains!(
+        told,
+        text(&damaged),
+        &format!("DAMAGE block 1 at byte {place}")
     );
     let document = json(&["integrity", text(folder.path())]);
     assert_eq!(document["intact"], false);

@@ -3,9 +3,7 @@
 use std::path::Path;
 use std::process::Stdio;
 
-use engine::clock::SystemClock;
-
-use crate::processes::{self, PATIENCE, quorate};
+use crate::processes::{self, quorate, until};
 use crate::world::distances;
 
 /// Returns the command lines of all processes that mention the folder.
@@ -28,15 +26,10 @@ fn is_stopped_by(signal: &str, more: &[&str]) {
     command.env("QUORATE_RTT", distances.path());
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let run = command.spawn().expect("the binary runs");
-    let deadline = SystemClock.now().plus(PATIENCE.as_nanos() as u64);
-    let is_serving = || {
+    until("a replica runs", || {
         let all = processes_of(&folder);
         all.iter().any(|line| line.contains(" start "))
-    };
-    while !is_serving() {
-        assert!(SystemClock.now() < deadline, "no replica runs");
-        std::thread::yield_now();
-    }
+    });
     processes::signal(run.id(), signal);
     let output = run.wait_with_output().expect("it ends");
     let told = String::from_utf8_lossy(&output.stderr);

@@ -238,10 +238,7 @@ fn a_start_waits_for_the_key_service_a_running_node_does_without_and_no_key_show
     said += &bank.run(&format!("keys rotate --from command:./kms {everything}"));
     said += &bank.run(&format!("keys check {everything}"));
     said += &String::from_utf8_lossy(&bank.read("log"));
-    assert!(
-        said.contains("waits for the key provider (E3052)"),
-        "{said}"
-    );
+    assert_contains!(said, "waits for the key provider (E3052)");
 
     assert!(!said.contains(&bank::AMOUNT.to_string()) && !said.contains(&MARK.to_string()));
     bank.shell("while read -r key; do echo $key | base64 -d; done < wrapped > raw");

@@ -74,7 +74,7 @@ fn clients_that_are_turned_away_are_told_with_the_reason() {
     forgotten.send(&lookup);
     assert_eq!(forgotten.reason(), Reason::NoSession);
     let said = log.says("its session is unknown");
-    assert!(said.contains("client at 127.0.0.1:"), "{said}");
+    assert_contains!(said, "client at 127.0.0.1:");
 
     let mut old = Caller::connect(gateway, 8);
     old.envelope.release = Release::new(0, 16, 3);
@@ -111,6 +111,6 @@ fn chains_over_groups_that_are_wrong_are_told_with_the_reason() {
         chain[1].flags = last_flags.0.into();
         assert!(caller.create_transfers(&chain).contains(&status.number()));
         let said = log.says("a chain over several groups is refused");
-        assert!(said.contains(status.name()), "{said}");
+        assert_contains!(said, status.name());
     }
 }

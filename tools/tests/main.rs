@@ -1,5 +1,13 @@
 //! Tests of the binary and of the repository, as one program.
 
+/// Asserts that a text contains all of the given parts, and shows the text if one is missing.
+macro_rules! assert_contains {
+    ($text:expr, $($part:expr),+ $(,)?) => {{
+        let text = &$text;
+        $(assert!(text.contains($part), "{} is missing in:\n{text}", stringify!($part));)+
+    }};
+}
+
 #[path = "../src/authority.rs"]
 #[allow(dead_code, reason = "the binary needs more of it")]
 mod authority;

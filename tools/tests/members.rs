@@ -17,18 +17,22 @@ use crate::shell::Shell;
 /// ids of nodes. At first the founding nodes are formatted, but not running.
 struct Site(Cluster);
 
-#[track_caller]
-fn done((is_done, document): (bool, Value)) -> Value {
-    assert!(is_done, "{document:#}");
-    document
+/// The result of a command that may fail.
+struct Outcome {
+    is_done: bool,
+    document: Value,
 }
 
 #[track_caller]
-fn refused((is_done, document): (bool, Value), cause: &str) {
-    assert!(
-        !is_done && document.to_string().contains(cause),
-        "{cause}: {document:#}"
-    );
+fn done(outcome: Outcome) -> Value {
+    assert!(outcome.is_done, "{:#}", outcome.document);
+    outcome.document
+}
+
+#[track_caller]
+fn refused(outcome: Outcome, cause: &str) {
+    let text = outcome.document.to_string();
+    assert!(!outcome.is_done && text.contains(cause), "{cause}: {text}");
 }
 
 fn column(report: &Value, name: &str) -> Value {
@@ -64,9 +68,14 @@ impl Site {
         Vec::from_iter(addresses.map(|address| address.to_string())).join(",")
     }
 
-    fn join(&self, node: usize, flags: &str) -> (bool, Value) {
+    fn run(&self, line: &str) -> Outcome {
+        let (is_done, document) = self.0.local().report(line);
+        Outcome { is_done, document }
+    }
+
+    fn join(&self, node: usize, flags: &str) -> Outcome {
         let (at, address) = (self.at(), self.address(node));
-        self.0.local().report(&format!(
+        self.run(&format!(
             "format --cluster {CLUSTER} --join {at} --address {address} {flags} --data-dir node-{node}"
         ))
     }
@@ -79,19 +88,19 @@ impl Site {
         self.0.kill(node - 1);
     }
 
-    fn order(&self, line: &str) -> (bool, Value) {
+    fn order(&self, line: &str) -> Outcome {
         let timeout = if line.contains("--timeout") {
             ""
         } else {
             "--timeout 2m"
         };
         let line = format!("{line} {timeout} --cluster {CLUSTER} --at {}", self.at());
-        self.0.local().report(&line)
+        self.run(&line)
     }
 
     fn await_states(&self, states: &[&str]) {
         until("the nodes are as expected", || {
-            column(&self.order("members").1, "is") == json!(states)
+            column(&self.order("members").document, "is") == json!(states)
         });
     }
 
@@ -149,10 +158,7 @@ fn a_cluster_grows_from_one_node_and_outlives_its_founder() {
     site.start(4, "");
     let replace = format!("members --replace 1={}", site.named(4));
     let cost = done(site.order(&format!("{replace} --dry-run")))["cost"].to_string();
-    assert!(
-        cost.contains("no further node may fail until node 4"),
-        "{cost}"
-    );
+    assert_contains!(cost, "no further node may fail until node 4");
     refused(site.order("members --remove 3"), "the cluster would stop");
     for _ in 0..2 {
         assert_eq!(

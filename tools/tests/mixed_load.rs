@@ -1,21 +1,15 @@
 //! Tests `quorate bench --across`, which mixes cross-group transactions into the load on real
 //! nodes, and `quorate bench reads`, which mixes in the worst reads.
 
-use std::process::Stdio;
+use std::path::Path;
 
-use serde_json::Value;
-
-use crate::processes::quorate;
+use crate::shell::Shell;
 
 #[test]
 fn every_chain_of_a_mixed_load_is_proved_whole() {
     let line = "bench --groups 4 --across 300 --batch 3 --duration 500ms --warmup 100ms --accounts 50 --io threads \
-                --reserve-transfers 0 --preallocate 0 --output json";
-    let line: Vec<&str> = line.split_whitespace().collect();
-    let output = quorate(&line).stdout(Stdio::piped()).output();
-    let output = output.expect("the binary runs");
-    let report: Value = serde_json::from_slice(&output.stdout)
-        .unwrap_or_else(|error| panic!("{error}: {output:?}"));
+                --reserve-transfers 0 --preallocate 0";
+    let report = Shell::new(Path::new(".")).json(line);
     assert_eq!(report["passed"], true, "{report}");
     let across = &report["across"];
     assert!(across["verified"].as_u64() > Some(0), "{across}");
@@ -29,13 +23,9 @@ fn every_chain_of_a_mixed_load_is_proved_whole() {
 #[test]
 fn the_worst_reads_run_beside_payments_and_get_their_results() {
     let line = "bench --reads 9000 --accounts 300 --batch 1 --rate 100 --replicas 1 --duration 1s --warmup 0s \
-                --io threads --output json";
-    let line: Vec<&str> = line.split_whitespace().collect();
-    let output = quorate(&line).stdout(Stdio::piped()).output();
-    let output = output.expect("the binary runs");
-    let report: Value = serde_json::from_slice(&output.stdout)
-        .unwrap_or_else(|error| panic!("{error}: {output:?}"));
-    assert!(output.status.success(), "{report}");
+                --io threads";
+    let report = Shell::new(Path::new(".")).json(line);
+
     let counts = ["alone", "beside_reads"].map(|part| report[part]["count"].as_u64());
     assert_eq!((counts, &report["elections"]), ([Some(100); 2], &0.into()));
     let queries = report["queries"].as_array().expect("a list");

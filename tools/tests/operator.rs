@@ -45,14 +45,14 @@ fn the_log_says_who_and_why_from_the_start_to_the_end() {
     let cluster = Cluster::of(1).started();
     let (mut log, address) = (cluster.log(0), cluster.address(0));
     let start = log.says("starts: version");
-    assert!(start.contains(&format!("listens on {address}")), "{start}");
+    assert_contains!(start, &format!("listens on {address}"));
     log.says("settings: driver Threads");
     log.says("node 1: core 0 has read its log");
     log.says("node 1, core 0: group 0: this node leads");
     let stranger = ClientConnection::connect(address, CLUSTER + 1, Duration::from_secs(60));
     assert!(stranger.is_err(), "it is for another cluster");
     let refused = log.says("connection from 127.0.0.1 refused");
-    assert!(refused.contains("another cluster"), "{refused}");
+    assert_contains!(refused, "another cluster");
     cluster.signal(0, Signal::TERM);
     log.says("node 1: has stopped");
 }
@@ -86,10 +86,9 @@ fn a_wrong_cluster_number_is_told_with_its_origin_and_the_right_one() {
     }
     let mut command = quorate(&["status", "--addresses", &address.to_string()]);
     command.env("QUORATE_CLUSTER", wrong.to_string());
-    let told = command.stderr(Stdio::piped()).output();
-    let said = text(&told.expect("the binary runs"));
+    let (_, said) = outcome(&mut command);
     let origin = format!("where     QUORATE_CLUSTER={wrong} in the environment\n");
-    assert!(said.contains(&origin), "{said}");
+    assert_contains!(said, &origin);
 }
 
 #[test]
@@ -118,12 +117,11 @@ fn status_and_the_log_say_that_the_log_is_full() {
     let told = ask("status", CLUSTER, address, "text");
     let said = text(&told);
     assert_eq!(told.status.code(), Some(3), "{said}");
-    for part in [
+    assert_contains!(
+        said,
         "node 1: the log is full, writes are refused",
         "do: free disk space, or raise the log",
-    ] {
-        assert!(said.contains(part), "{part} is missing: {said}");
-    }
+    );
     let told: Value = serde_json::from_slice(&ask("status", CLUSTER, address, "json").stdout)
         .expect("one document");
     let trouble = &told["troubles"][0];
@@ -145,13 +143,12 @@ fn status_says_what_is_wrong_since_when_and_what_to_do() {
     let told = status("text");
     let said = text(&told);
     assert_eq!(told.status.code(), Some(3), "{said}");
-    for part in [
+    assert_contains!(
+        said,
         "degraded: ",
         "node 1: group 0: 2 of at most 2 accounts, more are refused, for ",
         "do: raise the limit",
-    ] {
-        assert!(said.contains(part), "{part} is missing: {said}");
-    }
+    );
     let told: Value = serde_json::from_slice(&status("json").stdout).expect("one document");
     let trouble = &told["troubles"][0];
     assert_eq!(
@@ -202,9 +199,7 @@ fn nodes_are_found_by_name_and_at_changed_addresses() {
         command.env("QUORATE_CLUSTER", format!("\"{CLUSTER}\"\r"));
         command.env("QUORATE_ADDRESSES", format!("'{places}'\r"));
         command.env("QUORATE_OUTPUT", "");
-        let status = command.stdout(Stdio::piped()).output();
-        let status = status.expect("the binary runs");
-        let said = text(&status);
+        let (_, said) = outcome(&mut command);
         assert!(!said.contains("error["), "{said}");
         said.starts_with("healthy: 1 more node(s) may fail\n")
     });
@@ -273,8 +268,7 @@ fn a_node_whose_name_gets_another_address_is_found_by_nodes_that_go_on_running()
 
 #[test]
 fn the_version_names_the_commit_when_there_is_one() {
-    let version = quorate(&["--version"]).stdout(Stdio::piped()).output();
-    let version = text(&version.expect("the binary runs"));
+    let (_, version) = outcome(&mut quorate(&["--version"]));
     let usual = format!("quorate {}", env!("CARGO_PKG_VERSION"));
     let rest = version.strip_prefix(&usual).expect("its name and number");
     let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("../.git");

@@ -15,7 +15,7 @@ use ledger::transfer::Transfer;
 use net::client::ClientConnection;
 use net::inspect::{InspectHead, Topic};
 use serde_json::Value;
-use zerocopy::{FromBytes, IntoBytes};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 pub(crate) const CLUSTER: u64 = 5;
 
@@ -143,6 +143,15 @@ pub(crate) fn create_transfers(client: &mut Client, transfers: &[Transfer]) {
     reply.expect("the request is acknowledged");
 }
 
+/// Waits for the results of a call of the ledger client. Panics if the call fails.
+#[track_caller]
+pub(crate) fn results_of<R: FromBytes + Immutable + KnownLayout + Unaligned + Clone>(
+    call: Result<engine::Pending<R>, engine::LedgerClientError>,
+) -> Vec<R> {
+    let results = call.and_then(|pending| pending.wait_for(PATIENCE));
+    results.expect("an answer")
+}
+
 /// Runs a command to its end and captures its standard output.
 #[track_caller]
 pub(crate) fn output_of(command: &mut Command) -> Output {
@@ -155,6 +164,13 @@ pub(crate) fn outcome(command: &mut Command) -> (Option<i32>, String) {
     let output = output_of(command);
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     (output.status.code(), text)
+}
+
+/// Runs a command, which may fail, and returns the JSON document that it has printed.
+#[track_caller]
+pub(crate) fn document_of(command: &mut Command) -> Value {
+    let output = output_of(command);
+    serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
 }
 
 /// Returns a command that runs `wrapper` with the path of `quorate` as its next argument.
@@ -180,6 +196,14 @@ pub(crate) fn files_below(folder: &Path) -> Vec<PathBuf> {
     let mut all = Vec::from_iter(entries.flat_map(|entry| below(entry.path())));
     all.sort_unstable();
     all
+}
+
+/// Lists the finished files in the archive of a node's first core whose names begin with `kind`.
+pub(crate) fn archive_files(folder: &Path, kind: &str) -> Vec<PathBuf> {
+    let mut paths = files_below(&folder.join("core-000/archive"));
+    let part = format!("/archive/{kind}");
+    paths.retain(|path| path.to_string_lossy().contains(&part) && path.extension().is_none());
+    paths
 }
 
 /// Sets a flag when it is dropped, so that a failed assertion ends the other threads of a scope.

@@ -33,7 +33,8 @@ const LINKED_FAILED: u32 = Status::LinkedEventFailed.number();
 fn pays(
     bank: &mut Bank,
     client: &mut Caller,
-    (from, to): (usize, usize),
+    from: usize,
+    to: usize,
     next: &mut u128,
 ) -> Vec<Vec<Transfer>> {
     let mut sent = Vec::new();
@@ -52,8 +53,8 @@ fn two_regions_pay_each_other_and_one_that_is_cut_off_lives_alone() {
     let mut bank = Bank::open(Plan::SMALL, &[("de", 49), ("us", 1)], &[]);
     let (mut de, mut us) = (bank.client(0), bank.client(1));
     let mut next = 0;
-    let mut sent = pays(&mut bank, &mut de, (0, 1), &mut next);
-    sent.extend(pays(&mut bank, &mut us, (1, 0), &mut next));
+    let mut sent = pays(&mut bank, &mut de, 0, 1, &mut next);
+    sent.extend(pays(&mut bank, &mut us, 1, 0, &mut next));
     let happened = bank.check(&sent);
     assert_eq!(happened, 2);
 
@@ -67,7 +68,7 @@ fn two_regions_pay_each_other_and_one_that_is_cut_off_lives_alone() {
     let local = transfer(7, bank.regions[0].ledger(), PAYER, PAYEE);
     assert_eq!(de.create_transfers(&[local]), [CREATED]);
     bank[1].signal(0, Signal::CONT);
-    sent.extend(pays(&mut bank, &mut de, (0, 1), &mut next));
+    sent.extend(pays(&mut bank, &mut de, 0, 1, &mut next));
     sent.push(abroad);
     assert_eq!(bank.check(&sent), 3);
 
@@ -88,7 +89,7 @@ fn a_payment_is_whole_or_absent_whoever_is_killed_and_whoever_decides() {
     let mut bank = Bank::open(Plan::SMALL, &regions, &[("north", 9001)]);
     let mut next = 1000;
     let mut client = bank.client(0);
-    let mut sent = pays(&mut bank, &mut client, (0, 1), &mut next);
+    let mut sent = pays(&mut bank, &mut client, 0, 1, &mut next);
     let first = sent.len();
     for round in 0..12_usize {
         let (from, killed) = (round % 3, (round / 3) % 4);
@@ -125,7 +126,7 @@ fn wrong_maps_and_expired_certificates_are_told_and_reserve_nothing_for_ever() {
     let mut bank = Bank::open(Plan::SMALL, &[("de", 49), ("us", 1)], &[]);
     let mut next = 0;
     let mut client = bank.client(0);
-    let mut sent = pays(&mut bank, &mut client, (0, 1), &mut next);
+    let mut sent = pays(&mut bank, &mut client, 0, 1, &mut next);
 
     // The payee posts after the reply, so the test waits for that before it breaks the map.
     assert_eq!(bank.check(&sent), 1);
@@ -150,7 +151,7 @@ fn wrong_maps_and_expired_certificates_are_told_and_reserve_nothing_for_ever() {
     let said = bank[1]
         .log(0)
         .says("a payment from region de is refused: it may not debit account");
-    assert!(said.contains("other.toml, line 10"), "{said}");
+    assert_contains!(said, "other.toml, line 10");
     bank[1].kill(0);
 
     // Region `us` gets a certificate that expires at once.
@@ -217,7 +218,7 @@ fn a_region_that_never_ends_its_payments_stops_no_others() {
         core.request(GroupId(0), RESERVE, body).expect("an answer");
     }
     let (mut de, mut india, mut next) = (bank.client(0), bank.client(2), 0);
-    let mut sent = pays(&mut bank, &mut india, (2, 1), &mut next);
+    let mut sent = pays(&mut bank, &mut india, 2, 1, &mut next);
     sent.push(bank.payment(1_000, 0, &[1], 5));
     assert_eq!(
         de.create_transfers(&sent[sent.len() - 1]),
@@ -234,7 +235,7 @@ fn a_region_that_never_ends_its_payments_stops_no_others() {
         let body = void.as_bytes().to_vec();
         core.request(GroupId(0), RESOLVE, body).expect("an answer");
     }
-    sent.extend(pays(&mut bank, &mut de, (0, 1), &mut next));
+    sent.extend(pays(&mut bank, &mut de, 0, 1, &mut next));
     assert_eq!(bank.check(&sent), 2);
 }
 
@@ -245,11 +246,11 @@ fn a_region_that_exceeds_the_rate_has_to_wait() {
     bank.write("slow.toml", &map);
     bank.start(1, "slow.toml");
     let (mut client, mut next) = (bank.client(0), 0);
-    let mut sent = pays(&mut bank, &mut client, (0, 1), &mut next);
+    let mut sent = pays(&mut bank, &mut client, 0, 1, &mut next);
     // This payment has six transfers in `us`, which use up six seconds of the allowed rate.
     sent.push(bank.payment(1_000, 0, &[1; 6], 5));
     client.create_transfers(&sent[sent.len() - 1]);
-    sent.extend(pays(&mut bank, &mut client, (0, 1), &mut next));
+    sent.extend(pays(&mut bank, &mut client, 0, 1, &mut next));
     bank[1]
         .log(0)
         .says("region de has to wait: it exceeds rate = 1");

@@ -10,7 +10,7 @@ use engine::ledger_client::LedgerClient;
 
 use crate::cluster::{Cluster, Node};
 use crate::ports::free_address;
-use crate::processes::{CLUSTER, PATIENCE, copy, create_accounts, transfers, until};
+use crate::processes::{CLUSTER, copy, create_accounts, results_of, transfers, until};
 use crate::shell::trouble;
 
 /// Waits until these nodes report a trouble with this name and these words, and returns its remedy.
@@ -29,19 +29,13 @@ fn connect(addresses: &[SocketAddr]) -> LedgerClient {
 
 fn pay(addresses: &[SocketAddr], first: u128, count: u128) {
     let client = connect(addresses);
-    let pending = client
-        .create_transfers(&transfers(first, count))
-        .expect("room");
-    pending.wait_for(PATIENCE).expect("the cluster writes");
+    results_of(client.create_transfers(&transfers(first, count)));
 }
 
 fn balance(addresses: &[SocketAddr]) -> u128 {
     let client = connect(addresses);
-    let accounts = client
-        .lookup_accounts(&[2])
-        .expect("room")
-        .wait_for(PATIENCE);
-    accounts.expect("the cluster reads")[0].credits_posted.get()
+    let accounts = results_of(client.lookup_accounts(&[2]));
+    accounts[0].credits_posted.get()
 }
 
 /// Starts a cluster of three nodes, and makes 100 transfers of the amount 1.
@@ -90,9 +84,7 @@ fn places_in_log(core: &Path, wanted: &[u8]) -> Vec<(PathBuf, usize)> {
     let files = fs::read_dir(core).expect("a folder").flatten();
     let place = |path: PathBuf| {
         let bytes = fs::read(&path).ok()?;
-        let at = bytes
-            .windows(wanted.len())
-            .position(|window| window == wanted)?;
+        let at = memchr::memmem::find(&bytes, wanted)?;
         Some((path, at))
     };
     files.filter_map(|file| place(file.path())).collect()
@@ -130,7 +122,7 @@ fn what_an_accepted_loss_discards_is_set_aside_on_every_node() {
         let (_, said) = cluster
             .local()
             .run(&format!("inspect wal --data-dir {}", copy.display()));
-        assert!(said.contains("DAMAGE"), "{said}");
+        assert_contains!(said, "DAMAGE");
     }
 }
 
@@ -185,11 +177,9 @@ fn copies_that_are_started_for_a_trial_stay_out_of_the_running_cluster() {
         "node_twice",
         "a second process at 127.",
     );
-    assert!(
-        cluster
-            .log(2)
-            .text()
-            .contains("a second process that runs as node 3")
+    assert_contains!(
+        cluster.log(2).text(),
+        "a second process that runs as node 3"
     );
     let pays = |client: LedgerClient, id| {
         let pending = client.create_transfers(&transfers(id, 1)).expect("room");

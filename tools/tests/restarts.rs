@@ -3,25 +3,17 @@
 
 use std::fs;
 use std::os::unix::fs::{FileExt, PermissionsExt};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use crate::cluster::Cluster;
 use crate::processes::{
-    create_accounts, create_transfers, credits, files_below, large_transfers, limited, until,
+    archive_files, create_accounts, create_transfers, credits, large_transfers, limited, until,
     wrapped,
 };
 
 const BATCH: u128 = 8_000;
 const FLAGS: &str = "--snapshot-after 4MiB --log-keep 1MiB";
-
-/// Lists the finished files of a node's archive whose names begin with `kind`.
-fn files(folder: &Path, kind: &str) -> Vec<PathBuf> {
-    let mut paths = files_below(&folder.join("core-000/archive"));
-    let part = format!("/archive/{kind}");
-    paths.retain(|path| path.to_string_lossy().contains(&part) && path.extension().is_none());
-    paths
-}
 
 /// Pays until every node's snapshot needs this many chapters, and returns the amount paid.
 fn fill(cluster: &Cluster, chapters: usize) -> u128 {
@@ -29,7 +21,7 @@ fn fill(cluster: &Cluster, chapters: usize) -> u128 {
     create_accounts(&mut client);
     let mut paid = 0;
     let has_chapters = |node| {
-        files(&cluster.folder_of(node), "manifest")
+        archive_files(&cluster.folder_of(node), "manifest")
             .iter()
             .any(|path| {
                 // The number of chapters is at offset 52.
@@ -50,7 +42,7 @@ fn a_wrong_bit_in_a_different_chapter_of_each_node_is_repaired() {
     cluster.kill_all();
     let mut intact = Vec::new();
     for node in 0..3 {
-        let path = files(&cluster.folder_of(node), "chapter").remove(node);
+        let path = archive_files(&cluster.folder_of(node), "chapter").remove(node);
         let bytes = fs::read(&path).expect("it can be read");
         let file = fs::File::options()
             .write(true)
@@ -85,7 +77,7 @@ fn a_start_that_lacks_a_resource_names_it_and_keeps_every_file() {
     cluster.start(0, FLAGS);
     let (paid, folder) = (fill(&cluster, 1), cluster.folder_of(0));
     cluster.kill(0);
-    let newest = ["manifest", "image", "chapter"].map(|kind| files(&folder, kind));
+    let newest = ["manifest", "image", "chapter"].map(|kind| archive_files(&folder, kind));
     let manifest = newest[0].last().expect("there is one");
     let image = PathBuf::from(
         manifest

@@ -226,7 +226,7 @@ fn reconcile_books_the_payments_that_a_region_lost_when_it_was_put_back() {
     until("it is reported again", || went_back() == Some(true));
     for alone in [client, operator] {
         let said = reconcile(&bank, &[alone], 1);
-        assert!(said.contains("a client's and an operator's"), "{said}");
+        assert_contains!(said, "a client's and an operator's");
     }
     for (flags, code, text) in [
         (
@@ -257,7 +257,7 @@ fn a_payment_of_a_replaced_cluster_waits_for_reconcile_which_needs_the_new_map_e
     bank[DE].kill(0);
     bank.start(THIRD, MAP);
     let said = reconcile(&bank, &[], 3);
-    assert!(said.contains("region de"), "{said}");
+    assert_contains!(said, "region de");
 
     // The successor has none of the old cluster's payments.
     bank[DE].target.cluster = 50;
@@ -266,21 +266,15 @@ fn a_payment_of_a_replaced_cluster_waits_for_reconcile_which_needs_the_new_map_e
     edit_map(&bank, "120s", "1s");
     [DE, US].iter().for_each(|&at| bank.start(at, MAP));
     let said = reconcile(&bank, &[], 1);
-    assert!(
-        said.contains("node 1 of region in has another map"),
-        "{said}"
-    );
+    assert_contains!(said, "node 1 of region in has another map");
     bank.start(THIRD, MAP);
     for kind in ["transaction_stuck", "region_went_back"] {
         until(kind, || reports(&bank, US, kind));
     }
     let waits_for = open_transactions(&bank, US)[0]["waits_for"].to_string();
-    assert!(
-        waits_for.contains("quorate payments reconcile"),
-        "{waits_for}"
-    );
+    assert_contains!(waits_for, "quorate payments reconcile");
     let said = reconcile(&bank, &[], 0);
-    assert!(said.contains("posted: 0, voided: 1, partial: 2"), "{said}");
+    assert_contains!(said, "posted: 0, voided: 1, partial: 2");
     let debt = balance(&mut bank, US, 200_049);
     let sums = [debt.debits_pending, debt.debits_posted, debt.credits_posted];
     assert_eq!(sums.map(|sum| sum.get()), [0, 10, 10]);

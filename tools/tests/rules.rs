@@ -125,10 +125,9 @@ fn a_version_needs_its_cluster_its_number_and_two_signatures_of_its_present_text
     office.sign("risk");
     office.expect("rules put r.toml", 1, "only risk has signed");
     office.write(1, PAST, &RULES.replace("100", "200"));
-    assert!(
-        office
-            .sign("safe")
-            .contains("removed because the file has changed: 1")
+    assert_contains!(
+        office.sign("safe"),
+        "removed because the file has changed: 1"
     );
     office.cluster += 1;
     office.prepare(1, RULES);
@@ -181,13 +180,12 @@ fn a_new_approver_proves_their_key_and_a_waiting_version_hides_no_change() {
     office.expect("rules put r.toml", 0, "it waits for its moment");
     office.write(3, PAST, "");
     let told = office.expect("rules check r.toml", 0, "removed  rule \"frozen accounts\"");
-    for words in [
+    assert_contains!(
+        told,
         "version 1, which is in force",
         "replaces version 2",
         "\"frozen\" any more",
-    ] {
-        assert!(told.contains(words), "{told}");
-    }
+    );
     office.expect(
         "rules log --count 1 --output csv",
         0,
@@ -226,7 +224,7 @@ fn an_import_that_the_rules_would_refuse_is_not_begun() {
     office.expect(&format!("{import} --ahead"), 0, "");
     let counts = office.expect("rules try r.toml --counts =yearly", 0, "");
     assert_eq!(counts.lines().count(), 1, "the total has them: {counts}");
-    let mut hold = crate::http::flagged(transfer(13, (1, 2), 60, 1), "pending");
+    let mut hold = crate::http::flagged(transfer(13, 1, 2, 60, 1), "pending");
     hold["timeout"] = 3_600.into();
     assert_eq!(http.write("/v1/transfers", &json!([hold])), ["created"]);
     office.expect(&import, 1, "transfer 13, still pending, was tried");
@@ -235,7 +233,7 @@ fn an_import_that_the_rules_would_refuse_is_not_begun() {
 }
 
 fn pay(http: &mut Http, id: u64, amount: u64) -> String {
-    http.write("/v1/transfers", &json!([transfer(id, (1, 2), amount, 1)]))
+    http.write("/v1/transfers", &json!([transfer(id, 1, 2, amount, 1)]))
         .remove(0)
 }
 
@@ -293,8 +291,8 @@ fn freeze_and_audit(office: &Office, http: &mut Http) {
     );
     office.expect("rules mark frozen 3 --ledger 2 --case 88", 0, "");
     let chain = json!([
-        flagged(transfer(14, (1, 2), 5, 1), "linked"),
-        transfer(15, (3, 4), 5, 2)
+        flagged(transfer(14, 1, 2, 5, 1), "linked"),
+        transfer(15, 3, 4, 5, 2)
     ]);
     assert_eq!(
         http.write("/v1/transfers", &chain),
@@ -315,7 +313,7 @@ fn freeze_and_audit(office: &Office, http: &mut Http) {
         json!([{ "id": 16, "account_id": 3, "ledger": 2, "kind": "unmark", "name": "frozen" }]);
     assert_eq!(http.write("/v1/amendments", &unmark), ["created"]);
     assert_eq!(
-        http.write("/v1/transfers", &json!([transfer(17, (3, 4), 5, 2)])),
+        http.write("/v1/transfers", &json!([transfer(17, 3, 4, 5, 2)])),
         ["created"]
     );
     office.expect("credit --ledger 1 --account 2 --set 9", 0, "");
@@ -356,7 +354,7 @@ fn the_benchmark_of_sites_makes_small_and_large_payments() {
 fn a_limited_client_posts_its_pending_transfer_without_naming_the_ledger() {
     let (_cluster, office, mut http) = node();
     office.put(1, "[clients]\nlocal = { read = [1], pay = [1] }");
-    let pending = flagged(transfer(10, (1, 2), 5, 1), "pending");
+    let pending = flagged(transfer(10, 1, 2, 5, 1), "pending");
     assert_eq!(http.write("/v1/transfers", &json!([pending])), ["created"]);
     let post = flagged(
         json!({ "id": 11, "pending_id": 10, "amount": 5 }),

@@ -9,11 +9,10 @@ use std::process::{Command, Stdio};
 
 use net::tigerbeetle::Release;
 use net::tigerbeetle::message::{Announced, Envelope, Message, Ping};
-use serde_json::Value;
 
 use crate::cluster::Node;
 use crate::ports::free_address;
-use crate::processes::{PATIENCE, limited, quorate, signal, until};
+use crate::processes::{PATIENCE, document_of, limited, outcome, quorate, signal, until};
 
 /// A cluster number that uses all 128 bits, like the random ones that TigerBeetle suggests.
 const CLUSTER: u128 = 0x9f3c_5d11_02ab_4e77_8c60_19fe_d2b4_7a35;
@@ -185,40 +184,41 @@ fn of_service(line: &[&str]) -> Command {
     command
 }
 
+const DOCTOR: [&str; 6] = ["doctor", "--watch", "1ms", "--output", "json", "--data-dir"];
+
+/// Formats a node and runs it until it is healthy. `command` makes each of the commands.
+fn serve_until_healthy(command: impl Fn(&[&str]) -> Command, folder: &str, flags: &str) {
+    let address = free_address(1).to_string();
+    let format = format!("format --cluster 5 --node 1 --nodes 1={address} --segment 4MiB");
+    let mut formatter = command(&Vec::from_iter(format.split(' ')));
+    let (code, text) = outcome(formatter.args(["--data-dir", folder]));
+    assert_eq!(code, Some(0), "{text}");
+    let flags = format!("--cluster 5 --reserve-transfers 0 {flags}");
+    let _node = Node::start_as(command(&[]), Path::new(folder), &flags);
+    until("it is healthy", || {
+        let mut status = command(&["status", "--cluster", "5", "--addresses", &address]);
+        status.output().is_ok_and(|output| output.status.success())
+    });
+}
+
 #[test]
 fn what_file_systems_put_into_a_new_mount_keeps_nobody_from_running() {
     let base = tempfile::tempdir().expect("a temporary folder");
     let folder = new_mount(base.path(), "data");
     let cold = format!("file://{}", new_mount(base.path(), "cold"));
-    let run = |line: &[&str]| {
-        let output = of_service(line).output().expect("the binary runs");
-        assert!(output.status.success(), "{line:?}: {output:?}");
-    };
-    let doctor = ["doctor", "--watch", "1ms", "--output", "json", "--data-dir"];
-    let checks = of_service(&doctor).arg(&folder).output();
-    let checks = checks.expect("the binary runs").stdout;
-    let checks: Value = serde_json::from_slice(&checks).expect("a document");
+
+    let checks = document_of(of_service(&DOCTOR).arg(&folder));
     let mut checks = checks["checks"].as_array().expect("a list").iter();
     let of_folder = checks.find(|check| check["name"] == "data folder");
     assert_eq!(of_folder.expect("it is looked at")["verdict"], "ok");
 
-    let address = free_address(1).to_string();
-    let nodes = format!("1={address}");
-    let named = ["--data-dir", &folder, "--cluster", "5"];
-    let format = ["format", "--node", "1", "--nodes", &nodes];
-    run(&[&format[..], &["--segment", "4MiB"], &named].concat());
-    let flags = format!("--cluster 5 --io threads --reserve-transfers 0 --cold {cold}");
-    let node = Node::start_as(of_service(&[]), Path::new(&folder), &flags);
-    until("it is healthy", || {
-        let mut status = of_service(&["status", "--cluster", "5", "--addresses", &address]);
-        status.output().is_ok_and(|said| said.status.success())
-    });
-    drop(node);
+    serve_until_healthy(of_service, &folder, &format!("--io threads --cold {cold}"));
     // The code is 3 if the node was killed between its first segment and its first moment.
     let listed = of_service(&["cold", "ls", "--cold", &cold]).output();
     let listed = listed.expect("the binary runs");
     assert!(matches!(listed.status.code(), Some(0 | 3)), "{listed:?}");
-    run(&["inspect", "integrity", &folder]);
+    let (code, text) = outcome(&mut of_service(&["inspect", "integrity", &folder]));
+    assert_eq!(code, Some(0), "{text}");
 }
 
 /// Runs a node with only 64 KiB of lockable memory, which is less than an io_uring needs. That
@@ -238,25 +238,11 @@ fn little_memory_that_may_be_locked_keeps_nobody_from_running() {
         command.env("QUORATE_LOG", "warn");
         command
     };
-    let doctor = ["doctor", "--watch", "1ms", "--output", "json", "--data-dir"];
-    let checks = limited(&doctor).arg(&folder).output();
-    let checks = checks.expect("the binary runs").stdout;
-    let checks: Value = serde_json::from_slice(&checks).expect("a document");
+    let checks = document_of(limited(&DOCTOR).arg(&folder));
     let mut checks = checks["checks"].as_array().expect("a list").iter();
     assert!(checks.all(|check| check["verdict"] != "fatal"), "it runs");
 
-    let address = free_address(1).to_string();
-    let nodes = format!("1={address}");
-    let named = ["--data-dir", &folder, "--cluster", "5"];
-    let format = ["format", "--node", "1", "--nodes", &nodes];
-    let made = limited(&[&format[..], &["--segment", "4MiB"], &named].concat()).output();
-    assert!(made.expect("the binary runs").status.success());
-    let flags = "--cluster 5 --reserve-transfers 0";
-    let _node = Node::start_as(limited(&[]), Path::new(&folder), flags);
-    until("it is healthy", || {
-        let mut status = limited(&["status", "--cluster", "5", "--addresses", &address]);
-        status.output().is_ok_and(|said| said.status.success())
-    });
+    serve_until_healthy(limited, &folder, "");
 }
 
 #[test]

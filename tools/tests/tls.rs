@@ -15,7 +15,9 @@ use rustix::process::Signal;
 use crate::caller::Caller;
 use crate::cluster::{Builder, Cluster, caller_at};
 use crate::ports::free_address;
-use crate::processes::{CLUSTER, Ends, copy, create_accounts, create_transfers, transfers, until};
+use crate::processes::{
+    CLUSTER, Ends, copy, create_accounts, create_transfers, results_of, transfers, until,
+};
 use crate::shell::{Shell, trouble};
 
 /// Makes the certificates of three nodes and of a client, an auditor and an operator.
@@ -55,7 +57,7 @@ fn the_benchmark_proves_a_run_of_random_ids_over_tls() {
     assert_eq!(report["passed"], true);
     assert_eq!(report["replication"]["tls"], true);
     let headline = report["headline"].as_str().expect("text");
-    assert!(headline.contains(", TLS, "), "{headline}");
+    assert_contains!(headline, ", TLS, ");
 }
 
 fn a_cluster_serves_over_tls_and_nobody_else(io: Io) {
@@ -66,15 +68,11 @@ fn a_cluster_serves_over_tls_and_nobody_else(io: Io) {
     let places = cluster.addresses();
     let ledger = LedgerClient::connect_with_tls(CLUSTER, &places, tls(base, "client-payments"));
     let ledger = ledger.expect("the nodes answer");
-    let created = ledger
-        .create_transfers(&transfers(1, 10))
-        .expect("room")
-        .wait();
-    assert_eq!(created.expect("they are carried out").len(), 10);
+    let created = results_of(ledger.create_transfers(&transfers(1, 10)));
+    assert_eq!(created.len(), 10);
     let auditor = LedgerClient::connect_with_tls(CLUSTER, &places, tls(base, "auditor-books"));
     let auditor = auditor.expect("the nodes answer");
-    let read = auditor.lookup_transfers(&[1, 2]).expect("room").wait();
-    assert_eq!(read.expect("auditors read").len(), 2);
+    assert_eq!(results_of(auditor.lookup_transfers(&[1, 2])).len(), 2);
     let moved = auditor
         .create_transfers(&transfers(11, 1))
         .expect("room")
@@ -83,8 +81,8 @@ fn a_cluster_serves_over_tls_and_nobody_else(io: Io) {
         matches!(moved, Err(LedgerClientError::NoNode(_))),
         "{moved:?}"
     );
-    let read = ledger.lookup_transfers(&[11]).expect("room").wait();
-    assert_eq!(read.expect("clients read").len(), 0, "nothing was moved");
+    let read = results_of(ledger.lookup_transfers(&[11]));
+    assert_eq!(read.len(), 0, "nothing was moved");
 
     let told = cluster
         .remote()
@@ -111,7 +109,7 @@ fn a_cluster_serves_over_tls_and_nobody_else(io: Io) {
     let (shell, start) = (cluster.local(), "start --data-dir node-1 --output json");
     shell.ends(start, 2, &["E4009"]);
     let (_, text) = shell.run(&format!("{start} --tls tls/node-2"));
-    assert!(text.contains("E4010") && text.contains("node/2"), "{text}");
+    assert_contains!(text, "E4010", "node/2");
 }
 
 #[test]
@@ -163,12 +161,9 @@ fn a_cluster_changes_over_to_tls_node_by_node_and_no_request_fails() {
     let tls = tls(base, "client-payments");
     let ledger = LedgerClient::connect_with_tls(CLUSTER, &cluster.addresses(), tls);
     let ids: Vec<u128> = (1..=id).collect();
-    let read = ledger
-        .expect("it answers")
-        .lookup_transfers(&ids)
-        .expect("room")
-        .wait();
-    assert_eq!(read.expect("clients read").len() as u128, id);
+    let ledger = ledger.expect("it answers");
+    let read = results_of(ledger.lookup_transfers(&ids));
+    assert_eq!(read.len() as u128, id);
 }
 
 #[test]
@@ -266,10 +261,7 @@ fn a_node_that_others_reach_without_certificates_starts_and_says_so() {
     }
     for file in ["log", "status"] {
         let said = std::fs::read_to_string(base.path().join(file)).expect("text");
-        assert!(
-            said.contains("0.0.0.0:4000 can read") && said.contains("quorate cert new"),
-            "{said}"
-        );
+        assert_contains!(said, "0.0.0.0:4000 can read", "quorate cert new");
     }
 }
 

@@ -2,7 +2,6 @@
 //! reports the file and fetches it from a peer.
 
 use std::fs::{self, OpenOptions};
-use std::path::{Path, PathBuf};
 
 use bench::options::Io;
 use engine::GroupId;
@@ -10,17 +9,12 @@ use ledger::instruction::operation;
 use zerocopy::IntoBytes;
 
 use crate::cluster::Cluster;
-use crate::processes::{create_accounts, files_below, transfers, until};
+use crate::processes::{archive_files, create_accounts, transfers, until};
 
 /// The number of transfers in a request, which take about a mebibyte.
 const BATCH: u128 = 8_000;
 /// The number of requests, which together have more transfers than a chapter holds.
 const BATCHES: u128 = 12;
-
-fn first_chapter(folder: &Path) -> Option<PathBuf> {
-    let mut paths = files_below(&folder.join("core-000/archive")).into_iter();
-    paths.find(|path| path.to_string_lossy().contains("chapter-") && path.extension().is_none())
-}
 
 fn is_put_right(io: Io) {
     // Scrubbing is off, so only a read of the chapter can notice the damage.
@@ -36,7 +30,9 @@ fn is_put_right(io: Io) {
     let answers: Vec<Vec<u8>> = (0..BATCHES).map(|nth| send(nth).to_vec()).collect();
     let mut chapter = None;
     until("every node has a state with a chapter", || {
-        chapter = first_chapter(&cluster.folder_of(2));
+        chapter = archive_files(&cluster.folder_of(2), "chapter-")
+            .into_iter()
+            .next();
         chapter.is_some() && (0..3).all(|node| cluster.group(node)["image"].as_u64() > Some(0))
     });
     let chapter = chapter.expect("just seen");

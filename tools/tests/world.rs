@@ -1,12 +1,10 @@
 //! Tests `quorate bench world`: regions pay each other, one is disconnected, and the balances are
 //! verified.
 
-use std::process::Stdio;
-
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::processes::quorate;
+use crate::processes::{output_of, quorate};
 
 const SITES: &str = "name,iso2,lat,lon\nEast,EA,0,90\nWest,WE,0,-90\n<North>,NO,60,0\n";
 const ROUND_TRIPS: &str =
@@ -32,13 +30,8 @@ fn run(folder: &TempDir, regions: &str, more: &str) -> Value {
     let flags: Vec<&str> = flags.split(' ').collect();
     let mut bench = quorate(&flags);
     bench.current_dir(folder.path());
-    let output = bench
-        .env("QUORATE_RTT", folder.path())
-        .stdout(Stdio::piped())
-        .output();
-    let output = output.expect("the binary runs");
-    let text = String::from_utf8(output.stdout).expect("text");
-    let report: Value = serde_json::from_str(&text).expect("a document");
+    let output = output_of(bench.env("QUORATE_RTT", folder.path()));
+    let report: Value = serde_json::from_slice(&output.stdout).expect("a document");
     assert!(output.status.success(), "{report:#}");
     assert_eq!(report["faults"], Value::Array(Vec::new()));
     report
@@ -116,15 +109,14 @@ fn a_small_world_pays_and_proves_its_books() {
     assert!(!bytes_abroad(&report).contains(&0));
     assert_eq!(report["outages"][1]["paid"][0]["at_home"]["refused"], 0);
     let picture = std::fs::read_to_string(folder.path().join("world.svg")).expect("it was drawn");
-    for part in [
+    assert_contains!(
+        picture,
         "proven: ",
         "we cut off",
         "most deciders dead",
         "&lt;North&gt;",
         "<circle cx='850.0'",
-    ] {
-        assert!(picture.contains(part), "{part}");
-    }
+    );
     assert_eq!(report["sites"][2], "decisions: <North>");
     let pairs = report["pairs"].as_array().expect("a list");
     assert_eq!(pairs.len(), 4);
@@ -137,8 +129,8 @@ fn a_small_world_pays_and_proves_its_books() {
 fn without_files_the_world_has_built_in_cities_and_says_so() {
     let empty = tempfile::tempdir().expect("a temporary folder");
     let line = "bench --world --replicas 1 --duration 1s --abroad 50 --io threads --output json";
-    let mut command = crate::processes::quorate(&Vec::from_iter(line.split(' ')));
-    let output = crate::processes::output_of(command.current_dir(&empty).env_remove("QUORATE_RTT"));
+    let mut command = quorate(&Vec::from_iter(line.split(' ')));
+    let output = output_of(command.current_dir(&empty).env_remove("QUORATE_RTT"));
     assert!(output.status.success(), "{output:?}");
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("a document");
     assert_eq!(report["round_trips_modelled"], true);

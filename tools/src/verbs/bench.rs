@@ -259,6 +259,15 @@ const fn verified(text: String, has_passed: bool) -> Answer {
     Answer { text, exit }
 }
 
+/// Returns the answer of a benchmark whose report formats itself.
+fn reported<R: serde::Serialize + std::fmt::Display>(
+    output: Output,
+    report: &R,
+    has_passed: bool,
+) -> Answer {
+    verified(formatted(output, report, ToString::to_string), has_passed)
+}
+
 /// Returns the store that `--cold` names.
 fn store(address: Option<String>) -> Result<Option<Location>, Failure> {
     let wrong = |error: LocationError| Failure::new(&COLD_ADDRESS, error.to_string(), "--cold");

@@ -88,7 +88,7 @@ fn a_backup_is_listed_verified_and_replayed_and_a_wrong_one_is_refused() {
     let listed = text(&format!("cold ls {cold}"));
     let cluster = format!("backup of cluster {CLUSTER} ");
     for part in [&cluster, "can be restored: ", "estimate: "] {
-        assert!(listed.contains(part), "{listed}");
+        assert_contains!(listed, part);
     }
     let proved = quorate(&format!(
         "cold verify {cold} --replay --at {paid} --output json"
@@ -104,10 +104,7 @@ fn a_backup_is_listed_verified_and_replayed_and_a_wrong_one_is_refused() {
     let period = &backup["periods"][0];
     for (at, end) in [("2001-01-01", "first"), ("2200-01-01", "last")] {
         let message = refusal(&format!("cold verify {cold} --replay --at {at}"), "E6202");
-        assert!(
-            message.contains(period[end].as_str().expect("a time")),
-            "{message}"
-        );
+        assert_contains!(message, period[end].as_str().expect("a time"));
     }
     refusal(
         &format!("cold verify {cold} --replay --group 1"),

@@ -18,12 +18,12 @@ use super::Bank;
 use super::deployment::{
     ABROAD, AUDITOR, KEYS, OPERATOR, Release, SETTLEMENT_ABROAD, SHOP, SITES, TELLER,
 };
-use super::interfaces::{Interface, answer, list, number};
+use super::interfaces::{Interface, list, number};
 use super::model::{DOLLARS, EUROS, POINTS, ledger_of, row_of};
 use crate::caller::account;
 use crate::export;
 use crate::import::Source;
-use crate::processes::{CLUSTER, Ends, eventually, files_below};
+use crate::processes::{CLUSTER, Ends, eventually, files_below, results_of};
 use crate::regions::bank::CREATED;
 use crate::rules::Office;
 use crate::rules::border::has_bytes;
@@ -125,7 +125,7 @@ fn import(bank: &mut Bank) {
     let accounts = ids.map(|id| account(id, EUROS));
     assert_eq!(caller.create_accounts(&accounts), [CREATED; 2]);
     bank.model.accounts.extend(ids.map(|id| (id, [0; 4])));
-    let transfers = [10, 20, 30].map(|amount| bank.model.transfer(IMPORTED, amount));
+    let transfers = [10, 20, 30].map(|amount| bank.model.transfer(IMPORTED.0, IMPORTED.1, amount));
     assert_eq!(caller.create_transfers(&transfers), [CREATED; 3]);
     transfers.into_iter().for_each(|one| bank.model.record(one));
     bank.deployment.shell(SHOP).text(&source.import_line());
@@ -163,7 +163,7 @@ fn pay_in_each_group(bank: &mut Bank) {
 /// Opens a hold for each procedure, so that every post reaches back into the evicted history.
 fn open_holds(bank: &mut Bank) {
     let count = super::SEQUENCE_STEPS + super::PROCEDURES.len();
-    let holds = (0..count).map(|_| bank.model.transfer((CUSTOMER, CASH), 9).pending(0));
+    let holds = (0..count).map(|_| bank.model.transfer(CUSTOMER, CASH, 9).pending(0));
     let holds = Vec::from_iter(holds);
     let mut caller = bank.deployment.nodes[0].caller(CLUSTER);
     assert_eq!(caller.create_transfers(&holds), vec![CREATED; count]);
@@ -173,7 +173,7 @@ fn open_holds(bank: &mut Bank) {
 
 fn post_the_oldest_hold(bank: &mut Bank) {
     let hold = bank.memory.holds.remove(0);
-    let post = bank.model.transfer((CUSTOMER, CASH), 0);
+    let post = bank.model.transfer(CUSTOMER, CASH, 0);
     let post = post.posting(hold.id.get()).with_amount(4);
     assert_eq!(bank.send(&[post]), Status::Created);
 }
@@ -184,16 +184,16 @@ fn spend_an_id(bank: &mut Bank) {
 
 /// The id has 64 bits, because the test's JSON parser would round a longer one.
 fn pay_with_a_random_id(bank: &mut Bank) {
-    let mut transfer = bank.model.transfer((CASH, CUSTOMER), 3);
+    let mut transfer = bank.model.transfer(CASH, CUSTOMER, 3);
     transfer.id = u128::from(bank.dice.roll()).into();
     assert_eq!(bank.send(&[transfer]), Status::Created);
 }
 
 fn chain(bank: &mut Bank, first: (u128, u128), second: (u128, u128)) -> [Transfer; 2] {
-    let first = bank.model.transfer(first, 5);
+    let first = bank.model.transfer(first.0, first.1, 5);
     [
         first.with_flags(TransferFlags::LINKED),
-        bank.model.transfer(second, 6),
+        bank.model.transfer(second.0, second.1, 6),
     ]
 }
 
@@ -215,7 +215,7 @@ fn raise_the_limit(bank: &mut Bank) {
         ..CreditLimit::default()
     };
     let client = bank.deployment.ledger_client(SHOP);
-    assert!(answer(client.set_credit_limits(&[limit]))[0].is_created());
+    assert!(results_of(client.set_credit_limits(&[limit]))[0].is_created());
     bank.model.credit_limits.insert(BORROWER, amount);
 }
 
@@ -258,7 +258,7 @@ fn keep_a_secret(bank: &mut Bank) {
     if deployment.release == Release::This {
         folders.for_each(|it| drop(deployment.run(&format!("keys check {KEYS} --data-dir {it}"))));
     }
-    let mut transfer = bank.model.transfer((CASH, MERCHANT), 1);
+    let mut transfer = bank.model.transfer(CASH, MERCHANT, 1);
     let [high, low] = [(); 2].map(|()| u128::from(bank.dice.roll()));
     transfer.user_data_128 = (high << 64 | low).into();
     assert_eq!(bank.send(&[transfer]), Status::Created);
@@ -286,7 +286,7 @@ fn renew_the_transaction(bank: &mut Bank) {
         };
         assert_eq!(ask(RESOLVE, void.as_bytes()), Some(State::Void));
     }
-    let transfer = bank.model.transfer((CASH, MERCHANT), 8);
+    let transfer = bank.model.transfer(CASH, MERCHANT, 8);
     let number = ledger::transaction::number(ABROAD, 1, transfer.id.get() as u32, 0);
     let head = Reserve {
         number: number.into(),
@@ -348,8 +348,8 @@ fn use_up_the_total(bank: &mut Bank) {
     bank.pay((SPENDER, CASH), 1, Status::Created);
     let rest = bank.model.totals[&SPENDER] - bank.model.accounts[&SPENDER][1];
     let refused = bank.pay((SPENDER, CASH), rest + 1, Status::ExceedsCredits);
-    let hold = bank.model.transfer((SPENDER, CASH), rest).pending(0);
-    let void = bank.model.transfer((SPENDER, CASH), rest);
+    let hold = bank.model.transfer(SPENDER, CASH, rest).pending(0);
+    let void = bank.model.transfer(SPENDER, CASH, rest);
     for transfer in [hold, void.voiding(hold.id.get())] {
         assert_eq!(bank.send(&[transfer]), Status::Created);
     }
@@ -358,14 +358,14 @@ fn use_up_the_total(bank: &mut Bank) {
         .deployment
         .shell(AUDITOR)
         .text(&format!("rules why {first}"));
-    assert!(why.contains("had used 1 of 100"), "{why}");
+    assert_contains!(why, "had used 1 of 100");
 }
 
 /// Pays from both suspects, and then freezes the other one. Each is its own owner, and from level 6 on
 /// the second is frozen through that.
 fn move_the_mark(bank: &mut Bank) {
     for suspect in SUSPECTS {
-        let transfer = bank.model.transfer((suspect, CASH), 1);
+        let transfer = bank.model.transfer(suspect, CASH, 1);
         bank.send(&[transfer]);
     }
     let next = SUSPECTS[usize::from(bank.model.frozen.contains(&SUSPECTS[0]))];
@@ -390,7 +390,7 @@ fn stay_within_rights(bank: &mut Bank) {
     assert_eq!(teller.accounts(&[CASH, SCHEME.0]), points);
     let oldest = bank.model.transfers[0].id.get();
     assert!(teller.transfers(&[oldest]).is_empty());
-    let transfer = bank.model.transfer(SCHEME, 1);
+    let transfer = bank.model.transfer(SCHEME.0, SCHEME.1, 1);
     assert_eq!(teller.send(&[transfer]), "debit_account_not_found");
 }
 
@@ -404,7 +404,7 @@ fn write_history(bank: &mut Bank) {
                 .with_amount(1)
         };
         let batch = Vec::from_iter((first..first + BATCH_ROWS).map(transfer));
-        let results = answer(client.create_transfers(&batch));
+        let results = results_of(client.create_transfers(&batch));
         assert!(results.iter().all(|result| result.is_created()));
         bank.model.record_history(&batch);
     }

@@ -10,13 +10,13 @@ use net::tigerbeetle::batches::Batches;
 use net::tigerbeetle::operation::{GET_ACCOUNT_TRANSFERS, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS};
 use rustls::{ClientConnection, StreamOwned};
 use serde_json::{Value, json};
-use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
+use zerocopy::{FromZeros, IntoBytes};
 
 use super::deployment::{Deployment, Release, SHOP};
 use super::model::{Balances, DOLLARS, Row, row_of};
 use crate::caller::{Caller, batch};
 use crate::http::client::Http;
-use crate::processes::PATIENCE;
+use crate::processes::results_of;
 use crate::regions::bank::look_up;
 use crate::shell::Shell;
 
@@ -182,15 +182,6 @@ impl Interface for Caller {
     }
 }
 
-/// Waits for the answer to a call of the Rust client.
-#[track_caller]
-pub(super) fn answer<R: FromBytes + Immutable + KnownLayout + Unaligned + Clone>(
-    call: Result<engine::Pending<R>, engine::LedgerClientError>,
-) -> Vec<R> {
-    let answer = call.and_then(|pending| pending.wait_for(PATIENCE));
-    answer.expect("the cluster answers")
-}
-
 impl Interface for LedgerClient {
     fn name(&self) -> &'static str {
         "the Rust client"
@@ -201,20 +192,20 @@ impl Interface for LedgerClient {
     }
 
     fn send(&mut self, chain: &[Transfer]) -> String {
-        let results = answer(self.create_transfers(chain));
+        let results = results_of(self.create_transfers(chain));
         deciding(results.iter().map(|one| status_name(one.status.get())))
     }
 
     fn accounts(&mut self, ids: &[u128]) -> BTreeMap<u128, Balances> {
-        balances(&answer(self.lookup_accounts(ids)))
+        balances(&results_of(self.lookup_accounts(ids)))
     }
 
     fn transfers(&mut self, ids: &[u128]) -> Vec<(Row, u64)> {
-        rows(&answer(self.lookup_transfers(ids)))
+        rows(&results_of(self.lookup_transfers(ids)))
     }
 
     fn statement(&mut self, account: u128) -> Vec<u128> {
-        let lines = answer(self.account_transfers(&filter(account)));
+        let lines = results_of(self.account_transfers(&filter(account)));
         lines.iter().map(|one| one.id.get()).collect()
     }
 }

@@ -64,7 +64,7 @@ impl Model {
     }
 
     /// Returns a transfer with a new id, and does not book it.
-    pub(super) fn transfer(&mut self, (debit, credit): (u128, u128), amount: u128) -> Transfer {
+    pub(super) fn transfer(&mut self, debit: u128, credit: u128, amount: u128) -> Transfer {
         let transfer = Transfer::new(self.ids(1), ledger_of(debit), 1);
         transfer.between(debit, credit).with_amount(amount)
     }

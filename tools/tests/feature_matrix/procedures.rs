@@ -204,7 +204,7 @@ fn lose_objects(bank: &mut Bank) {
 /// Makes a last payment, and returns its timestamp when the backup has it.
 fn await_backup(bank: &mut Bank) -> u64 {
     let mut caller = bank.deployment.nodes[0].caller(bank.deployment.cluster);
-    let last = bank.model.transfer((CASH, CUSTOMER), 2);
+    let last = bank.model.transfer(CASH, CUSTOMER, 2);
     assert_eq!(
         caller.create_transfers(&[last]),
         [bank.model.book(&[last]).number()]
@@ -382,7 +382,7 @@ fn load_twice(bank: &mut Bank) {
         .chunks(25)
         .zip([(CASH, CUSTOMER), SCHEME].into_iter().cycle())
     {
-        let new = bank.model.transfer(accounts, 11);
+        let new = bank.model.transfer(accounts.0, accounts.1, 11);
         bank.model.record(new);
         rows.extend([old, &[new]].concat());
     }

@@ -24,7 +24,7 @@ fn a_duplicate_of_an_earlier_release_is_shown_and_the_trial_balance_adds_up() {
     Client::new(layout, 1)
         .request(GroupId(0), CREATE_ACCOUNTS, body)
         .expect("an answer");
-    let both = json!([transfer(9, (1, 2), 70, 1), transfer(9, (1, 3), 5, 2)]);
+    let both = json!([transfer(9, 1, 2, 70, 1), transfer(9, 1, 3, 5, 2)]);
     assert_eq!(http.write("/v1/transfers", &both), ["created"; 2]);
 
     for (path, field) in [

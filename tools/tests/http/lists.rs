@@ -46,9 +46,9 @@ fn import_twins(http: &mut Http) {
         ["created"; 4]
     );
     let payment = |id: u64| {
-        let (accounts, ledger) = [((1, 2), 1), ((3, 4), 2)][id as usize % 2];
+        let (debit, credit, ledger) = [(1, 2, 1), (3, 4, 2)][id as usize % 2];
         imported(
-            transfer(id, accounts, 1, ledger),
+            transfer(id, debit, credit, 1, ledger),
             &[],
             id / 2 * 1_000_000_000,
         )
@@ -110,7 +110,7 @@ fn an_implausible_value_is_refused_and_null_is_no_value() {
     let (_cluster, mut http) = alone("");
     open_accounts(&mut http);
     let with = |name: &str, value: Value| {
-        let mut event = transfer(10, (1, 2), 5, 1);
+        let mut event = transfer(10, 1, 2, 5, 1);
         event[name] = value;
         json!([event]).to_string()
     };

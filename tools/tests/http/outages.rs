@@ -28,7 +28,7 @@ fn a_clean_stop_answers_every_request_that_has_begun() {
     assert_eq!(headers["x-accel-buffering"], "no");
     // The answer 100 shows that the node has begun the request.
     let begin = |http: &mut Http, query: &str, id: u64| {
-        let body = json!([transfer(id, (1, 2), 5, 1)]).to_string();
+        let body = json!([transfer(id, 1, 2, 5, 1)]).to_string();
         let headers = format!(
             "{JSON}Expect: 100-continue\r\nContent-Length: {}\r\n",
             body.len()
@@ -67,7 +67,7 @@ fn readers_of_changes_outlast_an_outage() {
     let mut cluster = Cluster::of(3).with_http().started();
     let mut http = Http::of(&cluster, 0);
     open_accounts(&mut http);
-    http.post("/v1/transfers", &json!([transfer(10, (1, 2), 5, 1)]));
+    http.post("/v1/transfers", &json!([transfer(10, 1, 2, 5, 1)]));
     let mut readers = ["--all", "--ledger=1"].map(|flag| {
         let line = format!(
             "changes {flag} --follow --timeout=3s --addresses {}",
@@ -109,7 +109,7 @@ fn readers_of_changes_outlast_an_outage() {
     cluster.start(1, "");
     http.post(
         "/v1/transfers?timeout_ms=60000",
-        &json!([transfer(11, (1, 2), 5, 1)]),
+        &json!([transfer(11, 1, 2, 5, 1)]),
     );
     assert!(readers.iter_mut().all(|(out, ..)| out.any(has_payment)));
 }

@@ -48,8 +48,8 @@ fn a_node_without_a_gateway_of_the_user_pays_another_region() {
         [foreign, foreign, own, own]
     );
     let payment = json!([
-        flagged(transfer(10, (2, 1), 50, 1), "linked"),
-        transfer(11, (3, 4), 60, 2)
+        flagged(transfer(10, 2, 1, 50, 1), "linked"),
+        transfer(11, 3, 4, 60, 2)
     ]);
     assert_eq!(
         de.ask("POST /v1/transfers?copies=1", JSON, &payment.to_string())
@@ -71,7 +71,7 @@ fn payments_that_depend_on_one_abroad_hold_up_no_others() {
         .map(|(id, ledger)| json!({ "id": id, "ledger": ledger, "code": 1 }));
     accounts[1]["flags"] = json!(["debits_must_not_exceed_credits"]);
     http.post("/v1/accounts", &json!(accounts));
-    http.post("/v1/transfers", &json!([transfer(9, (1, 2), 100, 1)]));
+    http.post("/v1/transfers", &json!([transfer(9, 1, 2, 100, 1)]));
     let send = |events: serde_json::Value| {
         let (mut http, line) = (Http::of(&de, 0), "POST /v1/transfers?timeout_ms=60000");
         http.send(line, JSON, &events.to_string())
@@ -79,11 +79,11 @@ fn payments_that_depend_on_one_abroad_hold_up_no_others() {
         http
     };
     let _abroad = send(json!([
-        flagged(transfer(10, (2, 1), 100, 1), "linked"),
-        transfer(11, (3, 4), 60, 2)
+        flagged(transfer(10, 2, 1, 100, 1), "linked"),
+        transfer(11, 3, 4, 60, 2)
     ]));
     // This event is invalid, and gets no answer once the open payment holds its id.
-    let probe = json!([transfer(10, (2, 2), 1, 1)]).to_string();
+    let probe = json!([transfer(10, 2, 2, 1, 1)]).to_string();
     until("the payment is open", || {
         http.ask("POST /v1/transfers?timeout_ms=1000", JSON, &probe)
             .0
@@ -92,12 +92,12 @@ fn payments_that_depend_on_one_abroad_hold_up_no_others() {
 
     // Each round has a payment and an exchange that need the same money, and one that does not.
     let rounds = Vec::from_iter((1..=12).map(|round| {
-        let dependent = |id| transfer(100 * round + id, (2, 1), 50, 1);
-        let other_group = |id| transfer(100 * round + id, (5, 6), 1, 10);
+        let dependent = |id| transfer(100 * round + id, 2, 1, 50, 1);
+        let other_group = |id| transfer(100 * round + id, 5, 6, 1, 10);
         [
             send(json!([other_group(1), dependent(2)])),
             send(json!([flagged(dependent(3), "linked"), other_group(4)])),
-            send(json!([transfer(100 * round, (1, 2), 0, 1), other_group(5)])),
+            send(json!([transfer(100 * round, 1, 2, 0, 1), other_group(5)])),
         ]
     }));
     for [.., mut unrelated] in rounds {
@@ -106,7 +106,7 @@ fn payments_that_depend_on_one_abroad_hold_up_no_others() {
     }
     assert_eq!(http.get("/v1/accounts/2")["debits_posted"], "0");
     // With this deposit, the twelve payments and the twelve exchanges fit whatever happens abroad.
-    http.post("/v1/transfers", &json!([transfer(8, (1, 2), 1_200, 1)]));
+    http.post("/v1/transfers", &json!([transfer(8, 1, 2, 1_200, 1)]));
     until("the payments are made", || {
         http.get("/v1/accounts/2")["debits_posted"] == "1200"
     });
@@ -130,8 +130,8 @@ fn a_repeated_payment_that_begins_abroad_answers_exists_first() {
     create_accounts(&mut de, &[(1, 1), (2, 1)]);
     create_accounts(&mut us, &[(3, 2), (4, 2)]);
     let payment = json!([
-        flagged(transfer(11, (3, 4), 60, 2), "linked"),
-        transfer(10, (2, 1), 50, 1)
+        flagged(transfer(11, 3, 4, 60, 2), "linked"),
+        transfer(10, 2, 1, 50, 1)
     ]);
     assert_eq!(de.write("/v1/transfers", &payment), ["created"; 2]);
     assert_eq!(
@@ -171,30 +171,30 @@ fn faulty_requests_and_exchanges_that_wait_hold_up_no_others() {
         Http::of(&de, 0).ask(line, JSON, &events.to_string()).0 == 504
     };
     assert!(waits(&json!([
-        flagged(transfer(10, (2, 1), 1, 1), "linked"),
-        transfer(11, (3, 4), 1, 2)
+        flagged(transfer(10, 2, 1, 1, 1), "linked"),
+        transfer(11, 3, 4, 1, 2)
     ])));
     until("the payment is open", || {
-        waits(&json!([transfer(10, (2, 2), 1, 1)]))
+        waits(&json!([transfer(10, 2, 2, 1, 1)]))
     });
     for round in 1..=4 {
         // An import needs its group alone, and the payment holds the id 10.
-        let mut import = flagged(transfer(100 * round, (1, 2), 1, 1), "imported");
+        let mut import = flagged(transfer(100 * round, 1, 2, 1, 1), "imported");
         import["timestamp"] = json!(5);
         assert!(waits(&json!([
             import,
-            transfer(100 * round + 1, (5, 6), 1, 10)
+            transfer(100 * round + 1, 5, 6, 1, 10)
         ])));
         assert!(waits(&json!([
-            flagged(transfer(10, (2, 1), 1, 1), "linked"),
-            transfer(100 * round + 2, (5, 6), 1, 10)
+            flagged(transfer(10, 2, 1, 1, 1), "linked"),
+            transfer(100 * round + 2, 5, 6, 1, 10)
         ])));
     }
-    let plain = json!([transfer(20, (5, 6), 1, 10), transfer(21, (1, 2), 1, 1)]);
+    let plain = json!([transfer(20, 5, 6, 1, 10), transfer(21, 1, 2, 1, 1)]);
     assert_eq!(http.write("/v1/transfers", &plain), ["created"; 2]);
     let exchange = json!([
-        flagged(transfer(22, (5, 6), 1, 10), "linked"),
-        transfer(23, (1, 2), 1, 1)
+        flagged(transfer(22, 5, 6, 1, 10), "linked"),
+        transfer(23, 1, 2, 1, 1)
     ]);
     assert_eq!(http.write("/v1/transfers", &exchange), ["created"; 2]);
 }
@@ -206,7 +206,7 @@ fn a_full_table_refuses_one_chain_and_the_answer_shows_the_others_as_booked() {
     create_accounts(&mut de, &[(1, 1), (2, 1)]);
     create_accounts(&mut us, &[(3, 2), (4, 2)]);
     clusters[0].remote().text("limits --transfers-max=100000");
-    let hold = |id| flagged(transfer(id, (2, 1), 1, 1), "pending");
+    let hold = |id| flagged(transfer(id, 2, 1, 1, 1), "pending");
     de.write("/v1/transfers", &Value::from_iter((100..150).map(hold)));
     assert_eq!(
         de.write("/v1/transfers", &json!([hold(150)])),
@@ -215,10 +215,10 @@ fn a_full_table_refuses_one_chain_and_the_answer_shows_the_others_as_booked() {
     let mut linked_hold = hold(12);
     linked_hold["flags"] = json!(["linked", "pending"]);
     let events = json!([
-        flagged(transfer(10, (2, 1), 700, 1), "linked"),
-        transfer(11, (3, 4), 700, 2),
+        flagged(transfer(10, 2, 1, 700, 1), "linked"),
+        transfer(11, 3, 4, 700, 2),
         linked_hold,
-        transfer(13, (3, 4), 5, 2),
+        transfer(13, 3, 4, 5, 2),
     ]);
     assert_eq!(
         de.write("/v1/transfers", &events),

@@ -75,7 +75,7 @@ fn each_certificate_has_its_roles_rights_until_it_is_revoked() {
     let _silent = Vec::from_iter((0..270).map(|_| dial(api)));
     let mut shop = connect(api, &tls, Some("client-shop"));
     open_accounts(&mut shop);
-    let payment = json!([transfer(10, (1, 2), 50, 1)]).to_string();
+    let payment = json!([transfer(10, 1, 2, 50, 1)]).to_string();
     for (holder, expected) in [
         ("auditor-books", [403, 200, 200]),
         ("operator-admin", [403, 403, 200]),
@@ -99,7 +99,7 @@ fn each_certificate_has_its_roles_rights_until_it_is_revoked() {
         let refusal = sent
             .and_then(|()| http.receive())
             .expect_err("it is refused");
-        assert!(refusal.to_string().contains("alert"), "{refusal}");
+        assert_contains!(refusal.to_string(), "alert");
     }
     assert_eq!(shop.get("/v1/transfers"), json!([]));
 

@@ -38,17 +38,17 @@ fn writes_that_wait_at_a_full_table_leave_memory_for_other_groups() {
     let cluster = plan.with_http().started();
     let mut http = Http::of(&cluster, 0);
     open_accounts(&mut http);
-    let payments = |ids: std::ops::Range<u64>, ends, ledger| {
-        Vec::from_iter(ids.map(|id| transfer(id, ends, 1, ledger)))
+    let payments = |ids: std::ops::Range<u64>, debit, credit, ledger| {
+        Vec::from_iter(ids.map(|id| transfer(id, debit, credit, 1, ledger)))
     };
-    let filled = http.write("/v1/transfers", &payments(1..61, (1, 2), 1).into());
+    let filled = http.write("/v1/transfers", &payments(1..61, 1, 2, 1).into());
     assert_eq!(filled[59], "transfers_full");
 
     // Each request begins with a chain over both groups, which cannot end while the table is full.
     let load = |first: u64| {
-        let mut events = payments(first..first + 8_000, (1, 2), 1);
+        let mut events = payments(first..first + 8_000, 1, 2, 1);
         events[0] = flagged(events[0].take(), "linked");
-        events[1] = transfer(first + 1, (3, 4), 1, 2);
+        events[1] = transfer(first + 1, 3, 4, 1, 2);
         let (mut loader, body) = (Http::of(&cluster, 0), Value::from(events).to_string());
         let sent = loader.send("POST /v1/transfers?timeout_ms=1000", JSON, &body);
         sent.map(|()| loader).expect("it is sent")
@@ -57,7 +57,7 @@ fn writes_that_wait_at_a_full_table_leave_memory_for_other_groups() {
     let status = |mut loader: Http| loader.receive().expect("an answer").0;
     let statuses = BTreeSet::from_iter(loaders.into_iter().map(status));
     assert_eq!(statuses, [429, 504].into());
-    let others = payments(1_000..9_000, (3, 4), 2).into();
+    let others = payments(1_000..9_000, 3, 4, 2).into();
     assert_eq!(
         http.write("/v1/transfers?timeout_ms=60000", &others)[0],
         "created"

@@ -52,7 +52,7 @@ fn the_age_is_small_until_the_store_fails_and_then_a_trouble() {
     }
     backup();
     let text = until_has(&["the backup lacks the last"], || status(&cluster, "text"));
-    assert!(text.contains("store"), "{text}");
+    assert_contains!(text, "store");
     assert!(backup()["age_ns"].as_u64() >= Some(10_000_000_000));
     node.shows("/", &["The backup is old", "the backup lacks the last"]);
     node.shows("/metrics", &["quorate_troubles{what=\"backup_old\"} 1"]);

@@ -90,10 +90,7 @@ fn a_port_that_was_asked_for_must_be_free_and_the_error_is_an_event() {
         (code, event["event"].as_str()),
         (Some(1), Some("node.failed"))
     );
-    assert!(
-        said.contains("E4001") && said.contains("QUORATE_ADMIN in the environment"),
-        "{said}"
-    );
+    assert_contains!(said, "E4001", "QUORATE_ADMIN in the environment");
 }
 
 #[test]

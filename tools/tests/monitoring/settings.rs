@@ -76,15 +76,13 @@ fn every_error_names_the_value_and_where_it_came_from() {
     });
     let wrong: String = wrong.collect();
     assert!(wrong.is_empty(), "{wrong}");
-    assert!(
-        outcome(&mut config(base, "check", ""))
-            .1
-            .contains("data_dir is not set")
+    assert_contains!(
+        outcome(&mut config(base, "check", "")).1,
+        "data_dir is not set"
     );
-    assert!(
-        outcome(&mut config(base, "check", b"\xe4"))
-            .1
-            .contains("neither UTF-8")
+    assert_contains!(
+        outcome(&mut config(base, "check", b"\xe4")).1,
+        "neither UTF-8"
     );
     for (name, value) in [("QUORATE_IO", "fast"), ("QUORATE_LOG_MAX", "1MiB")] {
         let (code, said) = outcome(config(base, "check", "data_dir = 'node-1'").env(name, value));
@@ -113,7 +111,7 @@ fn a_flag_counts_before_the_environment_and_that_before_the_file() {
             .env("QUORATE_CLUSTER", "99")
             .env("QUORATE_LOG_MAX", variable);
         let said = outcome(command.args(flags).current_dir(cluster.folder())).1;
-        assert!(said.contains(&format!("log_max is {expected},")), "{said}");
+        assert_contains!(said, &format!("log_max is {expected},"));
     }
 }
 
@@ -129,7 +127,7 @@ fn an_open_gateway_overrides_the_users_of_the_file() {
     }
     let mut start = quorate(&["start", "--config", "node.toml", "--tigerbeetle-anywhere"]);
     let said = outcome(start.current_dir(&base)).1;
-    assert!(said.contains("holds no formatted node"), "{said}");
+    assert_contains!(said, "holds no formatted node");
 }
 
 #[test]
@@ -142,7 +140,7 @@ fn keys_are_beside_the_file_unless_they_are_only_in_the_working_directory() {
         put(name, text);
         let mut check = quorate(&["config", "check", "--config", "etc/node.toml"]);
         let said = outcome(check.current_dir(cluster.folder())).1;
-        assert!(said.contains(cause), "{said}");
+        assert_contains!(said, cause);
     }
 }
 
@@ -194,10 +192,9 @@ fn a_reload_under_load_changes_what_can_change_and_a_bad_file_nothing() {
     pay_until("a snapshot is taken", &|| {
         node.metric("quorate_snapshots_total") > 0.0
     });
-    assert!(
-        node.logs("config.reloaded")["message"]
-            .to_string()
-            .contains("location from Oslo to Bergen")
+    assert_contains!(
+        node.logs("config.reloaded")["message"].to_string(),
+        "location from Oslo to Bergen"
     );
     assert_eq!(
         node.logs("config.needs_restart")["message"],

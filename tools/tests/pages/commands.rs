@@ -317,6 +317,6 @@ fn the_first_payment_of_the_readme_takes_three_commands() {
     check(block, &output);
     let said = String::from_utf8_lossy(&output.stdout);
     for promised in [r#""status":"created""#, r#""credits_posted":"102500""#] {
-        assert!(said.contains(promised), "{said}");
+        assert_contains!(said, promised);
     }
 }

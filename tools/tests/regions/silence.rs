@@ -19,13 +19,13 @@ fn payments_reach_a_region_whose_first_site_is_dark() {
     };
     let mut bank = Bank::open(plan, &[("us", 1), ("de", 49)], &[]);
     let (mut de, mut next) = (bank.client(1), 0);
-    let mut sent = pays(&mut bank, &mut de, (1, 0), &mut next);
+    let mut sent = pays(&mut bank, &mut de, 1, 0, &mut next);
     // A stopped process neither answers nor closes its connections.
     bank[0].signal(0, Signal::STOP);
-    sent.extend(pays(&mut bank, &mut de, (1, 0), &mut next));
+    sent.extend(pays(&mut bank, &mut de, 1, 0, &mut next));
     let first = next;
     for _ in 0..20 {
-        sent.extend(pays(&mut bank, &mut de, (1, 0), &mut next));
+        sent.extend(pays(&mut bank, &mut de, 1, 0, &mut next));
     }
     assert!(
         next - first < 30,

@@ -124,7 +124,7 @@ fn the_proxy_forwards_nothing_of_a_connection_that_was_closed_at_once() {
     assert_eq!(second.err(), Some(ErrorKind::WouldBlock));
     let log = BufReader::new(proxy.0.stderr.take().expect("a pipe"));
     let line = log.lines().next().expect("a line").expect("text");
-    assert!(line.contains("closed before its user was known"), "{line}");
+    assert_contains!(line, "closed before its user was known");
 }
 
 /// Returns a command that runs `quorate` with the file `hosts` as its only source of names.

@@ -19,6 +19,7 @@ use zerocopy::{FromZeros, IntoBytes};
 
 use super::*;
 use crate::caller::{Caller, batch};
+use crate::processes::results_of;
 use crate::rules::Office;
 
 /// Every row of a forbidden ledger has this number as its amount or as a balance, and so has a marked owner as its id.
@@ -66,16 +67,8 @@ fn open() -> Bank {
             ledger: ledger.into(),
             ..CreditLimit::default()
         };
-        client
-            .create_accounts(&accounts)
-            .expect("room")
-            .wait()
-            .expect("answered");
-        client
-            .set_credit_limits(&[limit])
-            .expect("room")
-            .wait()
-            .expect("answered");
+        results_of(client.create_accounts(&accounts));
+        results_of(client.set_credit_limits(&[limit]));
         chain.push(
             Transfer::new(id, ledger, 1)
                 .between(id, id + 1)
@@ -83,15 +76,8 @@ fn open() -> Bank {
         );
     }
     chain[0].flags = TransferFlags::LINKED.0.into();
-    assert!(
-        client
-            .create_transfers(&chain)
-            .expect("room")
-            .wait()
-            .expect("answered")
-            .iter()
-            .all(|one| one.is_created())
-    );
+    let results = results_of(client.create_transfers(&chain));
+    assert!(results.iter().all(|one| one.is_created()));
     bank.run_as(
         "client-wide",
         &format!("rules mark frozen --owner {SECRET}"),
@@ -172,11 +158,7 @@ fn has_secret(reply: &[u8]) -> bool {
 /// Checks that the forbidden ledger is as it was made.
 fn check_unchanged(bank: &Bank) {
     let client = bank.client("client-wide");
-    let accounts = client
-        .lookup_accounts(&[HIDDEN, 99])
-        .expect("room")
-        .wait()
-        .expect("answered");
+    let accounts = results_of(client.lookup_accounts(&[HIDDEN, 99]));
     assert_eq!(
         Vec::from_iter(
             accounts

@@ -13,7 +13,7 @@ fn open(http: &mut Http, id: u64, ledger: u32, owner: u64) {
 }
 
 fn pay(http: &mut Http, id: u64, accounts: (u64, u64), ledger: u32) -> String {
-    let payment = json!([transfer(id, accounts, 5, ledger)]);
+    let payment = json!([transfer(id, accounts.0, accounts.1, 5, ledger)]);
     http.write("/v1/transfers", &payment).remove(0)
 }
 
@@ -159,7 +159,7 @@ fn a_customer_learns_what_is_left_and_the_trail_has_each_release() {
     office.expect("rules totals 1", 0, "No total in force applies");
     office.expect("rules totals 99", 2, "no account 99");
 
-    let hold = |id| flagged(transfer(id, (3, 4), 500, 2), "pending");
+    let hold = |id| flagged(transfer(id, 3, 4, 500, 2), "pending");
     let post = |id: u64, held: u64, flags: &[&str]| {
         let flags = [&["post_pending_transfer"], flags].concat();
         json!({ "id": id, "pending_id": held, "ledger": 2, "amount": 500, "flags": flags })
@@ -171,11 +171,11 @@ fn a_customer_learns_what_is_left_and_the_trail_has_each_release() {
     for (chain, first) in [
         (json!([post(211, 201, &[])]), "created"),
         (
-            json!([post(212, 202, &["linked"]), transfer(213, (1, 2), 1, 1)]),
+            json!([post(212, 202, &["linked"]), transfer(213, 1, 2, 1, 1)]),
             "created",
         ),
         (
-            json!([post(214, 203, &["linked"]), transfer(215, (3, 99), 1, 2)]),
+            json!([post(214, 203, &["linked"]), transfer(215, 3, 99, 1, 2)]),
             "linked_event_failed",
         ),
     ] {
@@ -197,7 +197,7 @@ fn a_client_that_may_pay_but_not_read_posts_without_a_ledger_and_sees_no_foreign
         "[clients]\nlocal = { read = [4], pay = '*' }\n[[rule]]\nname = 'all'\nwhen = { ledgers = [2, 4] }\n\
          total = { most = 900, per = 'owner', last = '30 days' }\n",
     );
-    let hold = flagged(transfer(201, (1, 2), 5, 1), "pending");
+    let hold = flagged(transfer(201, 1, 2, 5, 1), "pending");
     let post = |id: u64, held: u64| json!([{ "id": id, "pending_id": held, "amount": 5, "flags": ["post_pending_transfer"] }]);
     assert_eq!(http.write("/v1/transfers", &json!([hold])), ["created"]);
     assert_eq!(http.write("/v1/transfers", &post(202, 201)), ["created"]);

@@ -38,7 +38,7 @@ fn root_until(name: &str, year: i32) -> Root {
 
 /// Writes a version of a TLS secret as the kubelet does: into a new folder, to which the link
 /// `..data` is then switched. The certificate is valid for `seconds` from now.
-fn secret(dir: &Path, holder: &str, (issuer, seconds): (&Root, u64), trusted: &[&Root]) {
+fn secret(dir: &Path, holder: &str, issuer: &Root, seconds: u64, trusted: &[&Root]) {
     let mut params = CertificateParams::default();
     let name = format!("spiffe://bank.example/quorate/{CLUSTER}/{holder}");
     params.subject_alt_names = vec![SanType::URI(name.try_into().expect("ASCII"))];
@@ -91,7 +91,7 @@ fn at_gateway(address: SocketAddr, tls: &Tls, client: u128) -> Wire<TcpStream> {
 /// Runs a command with a node's certificate, in a folder whose authority of the clients has ended.
 fn assert_needs_no_authority_of_clients(base: &Path, issuer: &Root, line: &str) {
     let local = base.join("tls/local");
-    secret(&local, "node/1", (issuer, 3_600), &[issuer]);
+    secret(&local, "node/1", issuer, 3_600, &[issuer]);
     let ended = root_until("ended", 2000).pem();
     fs::write(local.join("clients.pem"), ended).expect("room");
     Shell::new(base).json(&format!("{line} --tls tls/local"));
@@ -126,15 +126,21 @@ fn a_node_runs_from_a_secret_volume_and_ends_the_connections_that_lose_their_tru
     let base = &cluster.folder().to_owned();
     let (kept, removed, hour) = (root("kept"), root("removed"), 3_600);
     let volume = base.join("tls/node-1");
-    secret(&volume, "node/1", (&kept, hour), &[&kept, &removed]);
+    secret(&volume, "node/1", &kept, hour, &[&kept, &removed]);
     let (core, gateway) = (cluster.address(0), cluster.ports[0].gateway);
     cluster.start(0, "--awake-us=0 --tls tls/node-1");
-    let holder = |name: &str, signed: (&Root, u64)| {
+    let holder = |name: &str, issuer: &Root, seconds: u64| {
         let folder = name.replace('/', "-");
-        secret(&base.join("tls").join(&folder), name, signed, &[&kept]);
+        secret(
+            &base.join("tls").join(&folder),
+            name,
+            issuer,
+            seconds,
+            &[&kept],
+        );
         tls(base, &folder)
     };
-    holder("operator/a", (&kept, hour));
+    holder("operator/a", &kept, hour);
     let status = format!("status --cluster {CLUSTER} --addresses {core}");
     let line = format!("{status} --tls tls/operator-a");
     until("a certificate for an hour is healthy", || {
@@ -142,7 +148,7 @@ fn a_node_runs_from_a_secret_volume_and_ends_the_connections_that_lose_their_tru
     });
     assert_needs_no_authority_of_clients(base, &kept, &status);
 
-    let lasting = holder("client/lasting", (&kept, hour));
+    let lasting = holder("client/lasting", &kept, hour);
     let mut last_request = at_gateway(gateway, &lasting, 1);
     last_request.finish().expect("it is taken");
     assert_answered_and_closed(last_request, false);
@@ -161,7 +167,7 @@ fn a_node_runs_from_a_secret_volume_and_ends_the_connections_that_lose_their_tru
         )
     });
     let (_proxy, mut proxied) = through_proxy(base, "tls/client-orphan", gateway);
-    secret(&volume, "node/1", (&kept, hour), &[&kept]);
+    secret(&volume, "node/1", &kept, hour, &[&kept]);
     assert_eq!(proxied.read(&mut [0]).expect("the proxy closes"), 0);
     for ((mut at_port, wire, tls), cause) in doomed.into_iter().zip(["has ended", "does not trust"])
     {

@@ -6,8 +6,8 @@ use bench::drill::page::Targets;
 use clap::Args;
 
 use super::shared::{Benchmark, Taken};
-use super::{failure, stopped_by_signals, store, verified};
-use crate::answer::{Answer, formatted};
+use super::{failure, reported, stopped_by_signals, store};
+use crate::answer::Answer;
 use crate::choices::Output;
 use crate::failure::Failure;
 use crate::quantity::parse_duration;
@@ -62,8 +62,5 @@ pub(super) fn run(drill: &Drill, output: Output) -> Result<Answer, Failure> {
         Some(moments) => bench::drill::travel(&options, store.as_ref(), moments, &stopped),
     };
     let report = report.map_err(|error| failure(&error, &stopped))?;
-    Ok(verified(
-        formatted(output, &report, ToString::to_string),
-        report.passed(),
-    ))
+    Ok(reported(output, &report, report.passed()))
 }

@@ -6,8 +6,8 @@ use bench::progress::{Bar, Progress};
 use clap::Args;
 
 use super::shared::{Benchmark, Taken};
-use super::{failure, stopped_by_signals, verified};
-use crate::answer::{Answer, formatted};
+use super::{failure, reported, stopped_by_signals};
+use crate::answer::Answer;
 use crate::choices::Output;
 use crate::failure::Failure;
 
@@ -40,8 +40,5 @@ pub(super) fn run(exchanges: &Exchanges, output: Output) -> Result<Answer, Failu
     let report = bench::exchanges::run(&options, &mut bar, &stopped);
     bar.finish();
     let report = report.map_err(|error| failure(&error, &stopped))?;
-    Ok(verified(
-        formatted(output, &report, ToString::to_string),
-        report.faults.is_empty(),
-    ))
+    Ok(reported(output, &report, report.faults.is_empty()))
 }

@@ -3,8 +3,8 @@
 use clap::Args;
 
 use super::shared::{Benchmark, Taken};
-use super::{failure, stopped_by_signals, verified};
-use crate::answer::{Answer, formatted};
+use super::{failure, reported, stopped_by_signals};
+use crate::answer::Answer;
 use crate::choices::Output;
 use crate::failure::Failure;
 
@@ -35,8 +35,5 @@ pub(super) fn run(reads: &Reads, output: Output) -> Result<Answer, Failure> {
     let (options, stopped) = (reads.shared.options()?, stopped_by_signals()?);
     let report = bench::reads::run(&options, reads.transfers, &stopped);
     let report = report.map_err(|error| failure(&error, &stopped))?;
-    Ok(verified(
-        formatted(output, &report, ToString::to_string),
-        report.is_sound(),
-    ))
+    Ok(reported(output, &report, report.is_sound()))
 }

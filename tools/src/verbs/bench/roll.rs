@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::shared::{Benchmark, Taken};
-use super::{failure, stopped_by_signals, verified};
-use crate::answer::{Answer, formatted};
+use super::{failure, reported, stopped_by_signals};
+use crate::answer::Answer;
 use crate::choices::Output;
 use crate::failure::Failure;
 
@@ -42,8 +42,5 @@ pub(super) fn run(roll: &Roll, output: Output) -> Result<Answer, Failure> {
     let (options, stopped) = (roll.shared.options()?, stopped_by_signals()?);
     let report = bench::roll::run(&options, roll.older.as_deref(), &stopped);
     let report = report.map_err(|error| failure(&error, &stopped))?;
-    Ok(verified(
-        formatted(output, &report, ToString::to_string),
-        report.is_sound(),
-    ))
+    Ok(reported(output, &report, report.is_sound()))
 }

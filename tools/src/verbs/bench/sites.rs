@@ -3,8 +3,8 @@
 use clap::Args;
 
 use super::shared::{Benchmark, Taken};
-use super::{failure, stopped_by_signals};
-use crate::answer::{Answer, formatted};
+use super::{failure, reported, stopped_by_signals};
+use crate::answer::Answer;
 use crate::choices::Output;
 use crate::failure::Failure;
 
@@ -31,9 +31,5 @@ pub(super) fn run(sites: &Sites, output: Output) -> Result<Answer, Failure> {
     let (options, stopped) = (sites.shared.options()?, stopped_by_signals()?);
     let report =
         bench::sites::run(&options, &stopped).map_err(|error| failure(&error, &stopped))?;
-    Ok(Answer::done(formatted(
-        output,
-        &report,
-        ToString::to_string,
-    )))
+    Ok(reported(output, &report, true))
 }
