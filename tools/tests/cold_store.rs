@@ -15,6 +15,7 @@ use cold::tier::{Finished, JobId, Tier, stored};
 use serde_json::Value;
 
 use crate::command_line::command;
+use crate::damaged::change;
 use crate::processes::output_of;
 
 /// A Unix time in seconds that lies far in the future.
@@ -76,6 +77,20 @@ fn json(output: &Output) -> Value {
     serde_json::from_slice(&output.stdout).expect("standard output is one JSON document")
 }
 
+/// Verifies the store of the flag `cold`, checks the exit code, and returns the report.
+#[track_caller]
+fn verify(cold: &str, code: i32, case: &str) -> Value {
+    let output = quorate(&format!("cold verify {cold} --output json"));
+    assert_eq!(output.status.code(), Some(code), "{case}: {output:?}");
+    json(&output)
+}
+
+/// Downloads the segment of group 2 that holds `index`.
+fn fetch(cold: &str, index: u64, to: &Path) -> Output {
+    let line = format!("cold fetch {cold} --group 2 --index {index}");
+    output_of(command(&line).arg("--to").arg(to))
+}
+
 /// Stores 64 segments of group 2, with one entry each, under a manifest with pages.
 fn fill_pages(folder: &Path) {
     let mut tier = open_tier(folder);
@@ -105,27 +120,19 @@ fn fill_pages(folder: &Path) {
 fn a_manifest_with_pages_is_read_whole_and_a_lost_page_is_told() {
     let folder = tempfile::tempdir().expect("a folder");
     fill_pages(folder.path());
-    let cold = format!("--cold file://{} --output json", folder.path().display());
-    assert_eq!(
-        json(&quorate(&format!("cold verify {cold}")))["intact"],
-        true
-    );
+    let cold = format!("--cold file://{}", folder.path().display());
+    assert_eq!(verify(&cold, 0, "all pages")["intact"], true);
     let pages = std::fs::read_dir(folder.path().join("v2/0000000000000002/pages"));
     let pages = pages.expect("there are pages").flatten();
     let page = pages.map(|page| page.path()).min().expect("a page");
     std::fs::remove_file(&page).expect("it is there");
 
-    let listed = json(&quorate(&format!("cold ls {cold}")));
+    let listed = json(&quorate(&format!("cold ls {cold} --output json")));
     assert_eq!(listed["segments"].as_array().map(Vec::len), Some(64));
     let to = folder.path().join("fetched");
-    quorate(&format!(
-        "cold fetch {cold} --group 2 --index 3 --to {}",
-        to.display()
-    ));
+    fetch(&cold, 3, &to);
     assert_eq!(std::fs::read(&to).ok(), Some(3_u64.to_le_bytes().to_vec()));
-    let verified = quorate(&format!("cold verify {cold}"));
-    assert_eq!(verified.status.code(), Some(3));
-    let report = json(&verified);
+    let report = verify(&cold, 3, "a lost page");
     let told = report["manifests"][0]["object"].as_str().expect("a name");
     assert_eq!(folder.path().join(told), page);
     assert_eq!(report["unnamed_objects"], 0);
@@ -146,21 +153,14 @@ fn segments_are_listed_verified_and_fetched() {
     let lock = format!("locked until {FAR}, by Quorate alone");
     assert!(told.contains(&lock), "a folder has no locks: {told}");
     let to = folder.path().join("fetched");
-    let fetch = format!(
-        "cold fetch {cold} --group 2 --index 150 --to {}",
-        to.display()
-    );
-    assert_eq!(quorate(&fetch).status.code(), Some(0));
+    assert_eq!(fetch(&cold, 150, &to).status.code(), Some(0));
     assert_eq!(std::fs::read(&to).ok().as_ref(), Some(&files[1].1));
     assert_ne!(
-        quorate(&fetch).status.code(),
+        fetch(&cold, 150, &to).status.code(),
         Some(0),
         "an existing file is not overwritten"
     );
-    let none = quorate(&format!(
-        "cold fetch {cold} --group 2 --index 900 --to {}x",
-        to.display()
-    ));
+    let none = fetch(&cold, 900, &folder.path().join("none"));
     let told = String::from_utf8_lossy(&none.stderr).into_owned();
     assert!(
         none.status.code() == Some(1) && told.contains("E6005"),
@@ -173,14 +173,10 @@ fn a_damaged_and_a_missing_object_are_named() {
     let folder = tempfile::tempdir().expect("a folder");
     let files = fill(folder.path());
     let damaged = folder.path().join(files[0].0.object());
-    let mut bytes = std::fs::read(&damaged).expect("it is there");
-    bytes[100_000] ^= 4;
-    std::fs::write(&damaged, bytes).expect("written");
+    change(&damaged, |bytes| bytes[100_000] ^= 4);
     std::fs::remove_file(folder.path().join(files[2].0.object())).expect("removed");
     let cold = format!("--cold file://{}", folder.path().display());
-    let verified = quorate(&format!("cold verify {cold} --output json"));
-    assert_eq!(verified.status.code(), Some(3));
-    let report = json(&verified);
+    let report = verify(&cold, 3, "two objects");
     let damage = |nth: usize| {
         report["segments"][nth]["damage"]
             .as_str()
@@ -190,12 +186,8 @@ fn a_damaged_and_a_missing_object_are_named() {
     assert_contains!(damage(0), "damaged at byte 65536");
     assert_eq!(damage(1), "none");
     assert_contains!(damage(2), "no such object");
-    let fetch = format!(
-        "cold fetch {cold} --group 2 --index 1 --to {}/x",
-        folder.path().display()
-    );
-    let told = String::from_utf8_lossy(&quorate(&fetch).stderr).into_owned();
-    assert_contains!(told, "E6003");
+    let fetched = fetch(&cold, 1, &folder.path().join("x"));
+    assert_contains!(String::from_utf8_lossy(&fetched.stderr), "E6003");
 }
 
 /// Damages one object at a time, and checks the results of verifying, listing and fetching it.
@@ -203,31 +195,27 @@ fn a_damaged_and_a_missing_object_are_named() {
 fn every_damage_to_a_store_is_told_with_its_object_and_what_to_do() {
     type Harm<'a> = &'a dyn Fn(&Path, &[(Segment, Vec<u8>)]);
     let path = |folder: &Path, segment: &Segment| folder.join(segment.object());
-    let change = |path: &Path, change: &dyn Fn(&mut Vec<u8>)| {
-        let mut bytes = std::fs::read(path).expect("it is there");
-        change(&mut bytes);
-        std::fs::write(path, bytes).expect("written");
-    };
+
     // Each case has a name, a way to damage the first segment, and a part of the expected message.
     let segments: [(&str, Harm<'_>, &str); 7] = [
         (
             "header",
-            &|folder, files| change(&path(folder, &files[0].0), &|bytes| bytes[20] ^= 1),
+            &|folder, files| change(&path(folder, &files[0].0), |bytes| bytes[20] ^= 1),
             "head is damaged",
         ),
         (
             "content",
-            &|folder, files| change(&path(folder, &files[0].0), &|bytes| bytes[70_000] ^= 1),
+            &|folder, files| change(&path(folder, &files[0].0), |bytes| bytes[70_000] ^= 1),
             "damaged at byte 65536",
         ),
         (
             "cut short",
-            &|folder, files| change(&path(folder, &files[0].0), &|bytes| bytes.truncate(90_000)),
+            &|folder, files| change(&path(folder, &files[0].0), |bytes| bytes.truncate(90_000)),
             "",
         ),
         (
             "empty",
-            &|folder, files| change(&path(folder, &files[0].0), &Vec::clear),
+            &|folder, files| change(&path(folder, &files[0].0), Vec::clear),
             "",
         ),
         (
@@ -259,9 +247,7 @@ fn every_damage_to_a_store_is_told_with_its_object_and_what_to_do() {
         let files = fill(folder.path());
         harm(folder.path(), &files);
         let cold = format!("--cold file://{}", folder.path().display());
-        let verified = quorate(&format!("cold verify {cold} --output json"));
-        let report = json(&verified);
-        assert_eq!(verified.status.code(), Some(3), "{case}: {report}");
+        let report = verify(&cold, 3, case);
         let line = &report["segments"][0];
         assert_eq!(line["object"], files[0].0.object(), "{case}");
         let place = (&line["group"], &line["first"], &line["last"]);
@@ -289,11 +275,7 @@ fn every_damage_to_a_store_is_told_with_its_object_and_what_to_do() {
             "{case}"
         );
         let to = folder.path().join("to");
-        let fetch = format!(
-            "cold fetch {cold} --group 2 --index 50 --to {}",
-            to.display()
-        );
-        let fetched = quorate(&fetch);
+        let fetched = fetch(&cold, 50, &to);
         let told = String::from_utf8_lossy(&fetched.stderr).into_owned();
         assert!(
             fetched.status.code() == Some(3) && told.contains("E6003"),
@@ -313,20 +295,13 @@ fn damaged_missing_and_swapped_manifests_are_told_and_the_other_groups_are_verif
     let cases: [(&str, Harm<'_>, u64, &str); 6] = [
         (
             "a flipped byte",
-            &|folder| {
-                let mut bytes = std::fs::read(edit(folder, 2)).expect("it is there");
-                bytes[60] ^= 1;
-                std::fs::write(edit(folder, 2), bytes).expect("written");
-            },
+            &|folder| change(&edit(folder, 2), |bytes| bytes[60] ^= 1),
             2,
             "",
         ),
         (
             "cut short",
-            &|folder| {
-                let bytes = std::fs::read(edit(folder, 2)).expect("it is there");
-                std::fs::write(edit(folder, 2), &bytes[..bytes.len() / 2]).expect("written");
-            },
+            &|folder| change(&edit(folder, 2), |bytes| bytes.truncate(bytes.len() / 2)),
             2,
             "",
         ),
@@ -365,9 +340,7 @@ fn damaged_missing_and_swapped_manifests_are_told_and_the_other_groups_are_verif
         fill(folder.path());
         harm(folder.path());
         let cold = format!("--cold file://{}", folder.path().display());
-        let verified = quorate(&format!("cold verify {cold} --output json"));
-        let report = json(&verified);
-        assert_eq!(verified.status.code(), Some(3), "{case}: {report}");
+        let report = verify(&cold, 3, case);
         let line = &report["manifests"][0];
         assert_eq!(
             line["object"],
@@ -400,22 +373,15 @@ fn objects_that_no_manifest_names_are_counted_and_no_damage() {
     let from = folder.path().join(files[0].0.object());
     std::fs::copy(from, folder.path().join(stray.object())).expect("copied");
     let cold = format!("--cold file://{}", folder.path().display());
-    let verified = quorate(&format!("cold verify {cold} --output json"));
-    let report = json(&verified);
-    assert_eq!(
-        (verified.status.code(), &report["unnamed_objects"]),
-        (Some(0), &1.into()),
-        "{report}"
-    );
+    let report = verify(&cold, 0, "a stray object");
+    assert_eq!(report["unnamed_objects"], 1, "{report}");
 }
 
 #[test]
 fn a_place_where_nothing_is_found_is_never_called_intact() {
     let folder = tempfile::tempdir().expect("a folder");
     let cold = format!("--cold file://{}", folder.path().display());
-    let verified = quorate(&format!("cold verify {cold} --output json"));
-    let report = json(&verified);
-    assert_eq!(verified.status.code(), Some(3), "{report}");
+    let report = verify(&cold, 3, "an empty store");
     assert_eq!(
         (&report["intact"], &report["empty"]),
         (&false.into(), &true.into())
@@ -430,10 +396,7 @@ fn a_place_where_nothing_is_found_is_never_called_intact() {
     fill(folder.path());
     let group = quorate(&format!("cold verify {cold} --group 3"));
     assert_eq!(group.status.code(), Some(3));
-    assert_eq!(
-        quorate(&format!("cold verify {cold}")).status.code(),
-        Some(0)
-    );
+    verify(&cold, 0, "all groups");
 }
 
 #[test]

@@ -109,7 +109,8 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-fn change(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
+/// Replaces a file by a new one with changed bytes.
+pub(crate) fn change(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
     let mut bytes = fs::read(path).expect("a file");
     change(&mut bytes);
     fs::remove_file(path).expect("it is there");
@@ -468,7 +469,6 @@ fn damaged_manifests(base: &Path, made: &Made) {
         kind: FileKind::Snapshot,
         ..name
     };
-
     type Harm<'a> = &'a dyn Fn(&Path);
     let end = |path: &Path| fs::metadata(path).expect("a file").len();
     let cases: [(&str, Name, Harm<'_>, &str); 8] = [
@@ -556,7 +556,6 @@ fn damaged_manifests(base: &Path, made: &Made) {
 fn damaged_sealed_files(base: &Path, made: &Made) {
     let names = archived(&made.dir, FileKind::Sealed);
     let (one, two) = (names[0], names[1]);
-
     let whole = fs::read(made.archive_file(one)).expect("a file");
     let reader = sealed::SegmentReader::open(&whole[..]).expect("it is sound");
     let (last, blocks) = (reader.last(), reader.blocks());

@@ -123,10 +123,7 @@ impl Demo {
             payee.get(&account)["credits_posted"] == "102500"
         });
         let output = output_of(&mut quorate(&Vec::from_iter(statement.split(' ').skip(1))));
-        assert!(
-            String::from_utf8_lossy(&output.stdout).contains("97500"),
-            "{output:?}"
-        );
+        assert_contains!(String::from_utf8_lossy(&output.stdout), "97500");
         transfers
     }
 

@@ -10,31 +10,15 @@ use engine::folder::Folder;
 
 use crate::cluster::Cluster;
 use crate::operator::format;
-use crate::processes::{CLUSTER, outcome, quorate};
+use crate::processes::{CLUSTER, outcome, quorate, wrapped};
 
 /// Runs `format`, and kills it just before its `nth` call of a system call. Returns false if it has
 /// finished without making that call.
 fn interrupt_format(dir: &Path, call: &str, nth: u32) -> bool {
-    let mut strace = Command::new("strace");
-    strace.args([
-        "-o",
-        "/dev/null",
-        "-e",
-        &format!("inject=?{call}:signal=KILL:when={nth}"),
-    ]);
-    strace.args([
-        env!("CARGO_BIN_EXE_quorate"),
-        "format",
-        "--cluster=9",
-        "--node=1",
-    ]);
-    strace.args([
-        "--nodes=1=localhost:4000",
-        "--cores=2",
-        "--segment=4MiB",
-        "--data-dir",
-    ]);
-    let (code, said) = outcome(strace.arg(dir));
+    let injection = format!("inject=?{call}:signal=KILL:when={nth}");
+    let mut strace = wrapped(&["strace", "-o", "/dev/null", "-e", &injection]);
+    let flags = "--cluster=9 --node=1 --nodes=1=localhost:4000 --cores=2 --segment=4MiB --data-dir";
+    let (code, said) = outcome(strace.arg("format").args(flags.split(' ')).arg(dir));
     assert!(matches!(code, None | Some(0)), "{call} {nth}: {said}");
     code.is_none()
 }
@@ -100,8 +84,6 @@ fn a_member_that_was_ordered_first_gets_its_number_from_its_address() {
 fn a_command_that_is_given_no_node_says_how_to_name_one() {
     let base = tempfile::tempdir().expect("a temporary folder");
     let (code, said) = outcome(quorate(&["status"]).env("QUORATE_DATA_DIR", base.path()));
-    assert!(
-        code == Some(2) && said.contains("E1090") && said.contains("--addresses"),
-        "{said}"
-    );
+    assert_eq!(code, Some(2), "{said}");
+    assert_contains!(said, "E1090", "--addresses");
 }

@@ -78,10 +78,7 @@ fn any_node_serves_every_operation() {
     let made = two.post("/v1/transfers?copies=3", &exchange);
     assert_eq!(column(&made, "status"), ["created"; 2]);
     assert_eq!(three.write("/v1/transfers", &exchange)[0], "exists");
-    assert_eq!(
-        one.write("/v1/transfers", &json!([transfer(12, 2, 1, 70, 1)])),
-        ["exceeds_credits"]
-    );
+    assert_eq!(one.pay(&[transfer(12, 2, 1, 70, 1)]), ["exceeds_credits"]);
     let limit = json!([{ "id": 13, "account_id": 2, "ledger": 1, "amount": "20" }]);
     assert_eq!(
         two.write("/v1/credit-limits?copy_on=3", &limit),
@@ -151,10 +148,7 @@ fn a_timeout_says_that_the_outcome_is_unknown_and_a_repetition_pays_nothing_twic
     let again = two.write("/v1/transfers?timeout_ms=60000", &payment);
     assert!(again == ["exists"] || again == ["created"], "{again:?}");
     // The write that waits for its third copy holds up no other.
-    assert_eq!(
-        one.write("/v1/transfers", &json!([transfer(11, 1, 2, 1, 1)])),
-        ["created"]
-    );
+    assert_eq!(one.pay(&[transfer(11, 1, 2, 1, 1)]), ["created"]);
     assert_eq!(one.get("/v1/accounts/2")["credits_posted"], "51");
 }
 
@@ -224,10 +218,7 @@ fn without_tls_the_api_listens_only_on_the_loopback() {
             .env("QUORATE_DATA_DIR", cluster.folder_of(0))
             .env("QUORATE_HTTP", &open);
         let output = output_of(command.stderr(Stdio::piped()));
-        assert!(
-            String::from_utf8_lossy(&output.stderr).contains("E1102"),
-            "{output:?}"
-        );
+        assert_contains!(String::from_utf8_lossy(&output.stderr), "E1102");
     }
 }
 
@@ -249,10 +240,7 @@ fn requests_beyond_the_memory_of_their_kind_get_429_and_payments_go_on() {
         (announce().0, http.ask("GET /v1/accounts", "", "").0),
         (429, 429)
     );
-    assert_eq!(
-        http.write("/v1/transfers", &json!([transfer(10, 1, 2, 50, 1)])),
-        ["created"]
-    );
+    assert_eq!(http.pay(&[transfer(10, 1, 2, 50, 1)]), ["created"]);
     drop(waiting);
     until("the memory is free", || {
         http.ask("GET /v1/accounts", "", "").0 == 200

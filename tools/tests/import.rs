@@ -77,11 +77,6 @@ fn of_theirs(program: &PathBuf, folder: &Path, address: SocketAddr) -> Command {
     command
 }
 
-fn flagged(mut transfer: Transfer, flags: Flags) -> Transfer {
-    transfer.flags = flags.0.into();
-    transfer
-}
-
 /// Builds a transfer that posts or voids the full amount of a pending transfer.
 fn resolving(id: u128, pending: u128, flags: Flags) -> Transfer {
     let amount = if flags == Flags::POST_PENDING_TRANSFER {
@@ -89,7 +84,7 @@ fn resolving(id: u128, pending: u128, flags: Flags) -> Transfer {
     } else {
         0
     };
-    let mut resolving = flagged(transfer(id, 0, 0, 0), flags);
+    let mut resolving = transfer(id, 0, 0, 0).with_flags(flags);
     (resolving.pending_id, resolving.amount, resolving.code) =
         (pending.into(), amount.into(), 0.into());
     resolving
@@ -131,28 +126,24 @@ fn live(caller: &mut Caller) -> (Vec<Account>, Vec<Transfer>) {
     payments[5].user_data_64 = 77.into();
     create(caller, &payments);
     let linked =
-        |id, ledger, debit, credit| flagged(transfer(id, ledger, debit, credit), Flags::LINKED);
-    let mut limited = flagged(transfer(25, 1, 4, 1), Flags::BALANCING_DEBIT);
+        |id, ledger, debit, credit| transfer(id, ledger, debit, credit).with_flags(Flags::LINKED);
+    let mut limited = transfer(25, 1, 4, 1).with_flags(Flags::BALANCING_DEBIT);
     limited.amount = 1_000_000.into();
     let mut partly = resolving(32, 31, Flags::POST_PENDING_TRANSFER);
     partly.amount = 0.into();
-    let mut timed = [33, 34, 35].map(|id| flagged(transfer(id, 1, 2, 3), Flags::PENDING));
+    let mut timed = [33, 34, 35].map(|id| transfer(id, 1, 2, 3).with_flags(Flags::PENDING));
     (timed[0].timeout, timed[1].timeout, timed[2].timeout) = (1.into(), 3_600.into(), 7_200.into());
-    let closing = |id, debit| {
-        flagged(
-            transfer(id, 1, debit, 1),
-            Flags::PENDING | Flags::CLOSING_DEBIT,
-        )
-    };
+    let closing =
+        |id, debit| transfer(id, 1, debit, 1).with_flags(Flags::PENDING | Flags::CLOSING_DEBIT);
     let open = Transfer {
         timeout: 86_400.into(),
-        ..flagged(transfer(45, 2, 11, 12), Flags::PENDING | Flags::LINKED)
+        ..transfer(45, 2, 11, 12).with_flags(Flags::PENDING | Flags::LINKED)
     };
     // Each of these reserves the one unit that its account has, and the account then spends more.
     let balancing = |id, side| Transfer {
         timeout: 86_400.into(),
         amount: 1_000.into(),
-        ..flagged(transfer(id, 2, 13, 14), Flags::PENDING | side)
+        ..transfer(id, 2, 13, 14).with_flags(Flags::PENDING | side)
     };
     let sent = vec![
         linked(20, 1, 1, 2),
@@ -161,8 +152,8 @@ fn live(caller: &mut Caller) -> (Vec<Account>, Vec<Transfer>) {
         linked(23, 1, 1, 4),
         transfer(24, 1, 3, 4),
         limited,
-        flagged(transfer(30, 1, 1, 2), Flags::PENDING),
-        flagged(transfer(31, 1, 1, 2), Flags::PENDING),
+        transfer(30, 1, 1, 2).with_flags(Flags::PENDING),
+        transfer(31, 1, 1, 2).with_flags(Flags::PENDING),
         partly,
         timed[0],
         timed[1],

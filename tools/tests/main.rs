@@ -4,7 +4,7 @@
 macro_rules! assert_contains {
     ($text:expr, $($part:expr),+ $(,)?) => {{
         let text = &$text;
-        $(assert!(text.contains($part), "{} is missing in:\n{text}", stringify!($part));)+
+        $(assert!(text.contains($part), "{:?} is missing in:\n{text}", $part);)+
     }};
 }
 

@@ -210,7 +210,7 @@ fn quorums_change_and_what_cannot_work_is_refused() {
     let mut site = Site::found(4);
     (1..=4).for_each(|node| _ = site.start(node, ""));
     until("all have met", || {
-        site.order("members").1["level"] == LEVEL_MAX
+        site.order("members").document["level"] == LEVEL_MAX
     });
     let sizes = |line| {
         let report = done(site.order(line));

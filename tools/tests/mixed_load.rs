@@ -25,7 +25,6 @@ fn the_worst_reads_run_beside_payments_and_get_their_results() {
     let line = "bench --reads 9000 --accounts 300 --batch 1 --rate 100 --replicas 1 --duration 1s --warmup 0s \
                 --io threads";
     let report = Shell::new(Path::new(".")).json(line);
-
     let counts = ["alone", "beside_reads"].map(|part| report[part]["count"].as_u64());
     assert_eq!((counts, &report["elections"]), ([Some(100); 2], &0.into()));
     let queries = report["queries"].as_array().expect("a list");

@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use engine::{GroupId, Layout, NodeAddress};
@@ -11,12 +11,11 @@ use ledger::account::Account;
 use ledger::instruction::operation;
 use net::client::ClientConnection;
 use rustix::process::Signal;
-use serde_json::Value;
 use zerocopy::IntoBytes;
 
 use crate::cluster::{Cluster, Node};
 use crate::ports::free_address;
-use crate::processes::{CLUSTER, create_accounts, outcome, output_of, quorate, transfers, until};
+use crate::processes::{CLUSTER, create_accounts, outcome, quorate, transfers, until};
 
 /// Formats a node's folder with a list of nodes that a cluster of the testbed would not have.
 pub(crate) fn format(dir: &Path, node: &str, nodes: &str) {
@@ -29,11 +28,6 @@ fn format_as(mut command: Command, dir: &Path, node: &str, nodes: &str) {
     command.args(["format", "--nodes", nodes]);
     let (code, said) = outcome(command.arg("--data-dir").arg(dir).args(flags));
     assert_eq!(code, Some(0), "{said}");
-}
-
-fn text(output: &Output) -> String {
-    let text = [output.stdout.clone(), output.stderr.clone()].concat();
-    String::from_utf8(text).expect("the binary writes text")
 }
 
 pub(crate) fn lone(address: SocketAddr) -> Layout {
@@ -57,12 +51,12 @@ fn the_log_says_who_and_why_from_the_start_to_the_end() {
     log.says("node 1: has stopped");
 }
 
-/// Runs the command `verb` against the node at `address`, and returns its output.
-fn ask(verb: &str, cluster: u64, address: SocketAddr, output: &str) -> Output {
-    let mut command = quorate(&[verb, "--output", output]);
+/// Runs the command `verb` against the node at `address`, and returns its exit code and output.
+fn ask(verb: &str, cluster: u64, address: SocketAddr) -> (Option<i32>, String) {
+    let mut command = quorate(&[verb, "--output", "text"]);
     let (cluster, place) = (cluster.to_string(), format!("localhost:{}", address.port()));
     command.args(["--cluster", &cluster, "--addresses", &place]);
-    output_of(&mut command)
+    outcome(&mut command)
 }
 
 #[test]
@@ -72,9 +66,8 @@ fn a_wrong_cluster_number_is_told_with_its_origin_and_the_right_one() {
     log.says("this node leads");
     let wrong = CLUSTER + 1;
     for verb in ["status", "history"] {
-        let told = ask(verb, wrong, address, "text");
-        let said = text(&told);
-        assert_eq!(told.status.code(), Some(1), "{said}");
+        let (code, said) = ask(verb, wrong, address);
+        assert_eq!(code, Some(1), "{said}");
         for part in [
             "error[E4003]: the other end belongs to another cluster".to_owned(),
             format!("the other end belongs to cluster {CLUSTER}\n"),
@@ -114,16 +107,14 @@ fn status_and_the_log_say_that_the_log_is_full() {
         full.starts_with("error") && full.contains("--log-max"),
         "{full}"
     );
-    let told = ask("status", CLUSTER, address, "text");
-    let said = text(&told);
-    assert_eq!(told.status.code(), Some(3), "{said}");
+    let (code, said) = ask("status", CLUSTER, address);
+    assert_eq!(code, Some(3), "{said}");
     assert_contains!(
         said,
         "node 1: the log is full, writes are refused",
         "do: free disk space, or raise the log",
     );
-    let told: Value = serde_json::from_slice(&ask("status", CLUSTER, address, "json").stdout)
-        .expect("one document");
+    let told = cluster.remote().document("status");
     let trouble = &told["troubles"][0];
     assert_eq!(trouble["what"], "log_full", "{told}");
     assert!(trouble["since_ns"].as_u64() > Some(0), "{told}");
@@ -134,22 +125,20 @@ fn status_says_what_is_wrong_since_when_and_what_to_do() {
     let cluster = Cluster::of(1).format_flags("--accounts-max 2").started();
     let (mut log, address) = (cluster.log(0), cluster.address(0));
     log.says("this node leads");
-    let status = |output: &str| ask("status", CLUSTER, address, output);
-    let healthy = status("text");
-    assert!(text(&healthy).starts_with("healthy: a single node"));
+    let status = || ask("status", CLUSTER, address);
+    assert!(status().1.starts_with("healthy: a single node"));
     create_accounts(&mut cluster.client(1));
     let full = log.says("2 of at most 2 accounts, more are refused");
     assert!(full.starts_with("error"), "{full}");
-    let told = status("text");
-    let said = text(&told);
-    assert_eq!(told.status.code(), Some(3), "{said}");
+    let (code, said) = status();
+    assert_eq!(code, Some(3), "{said}");
     assert_contains!(
         said,
         "degraded: ",
         "node 1: group 0: 2 of at most 2 accounts, more are refused, for ",
         "do: raise the limit",
     );
-    let told: Value = serde_json::from_slice(&status("json").stdout).expect("one document");
+    let told = cluster.remote().document("status");
     let trouble = &told["troubles"][0];
     assert_eq!(
         (&told["healthy"], &trouble["what"]),
@@ -166,12 +155,12 @@ fn status_says_what_is_wrong_since_when_and_what_to_do() {
     );
     assert!(refused.is_err(), "as status says");
     cluster.remote().text("limits --accounts-max 9");
-    let limits = text(&ask("limits", CLUSTER, address, "text"));
+    let (_, limits) = ask("limits", CLUSTER, address);
     assert!(
         limits.starts_with("group 0: 2 of 9 accounts, 0 of 281474976710656 transfers"),
         "{limits}"
     );
-    assert!(status("text").status.success());
+    assert_eq!(status().0, Some(0));
 }
 
 #[test]

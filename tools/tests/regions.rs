@@ -23,7 +23,7 @@ use zerocopy::IntoBytes;
 
 use crate::authority::Authority;
 use crate::caller::{Caller, account, batch, transfer};
-use crate::processes::until;
+use crate::processes::{results_of, until};
 use crate::regions::bank::{Bank, CREATED, MAP, PAYEE, PAYER, Plan, look_up};
 
 const LINKED_FAILED: u32 = Status::LinkedEventFailed.number();
@@ -291,12 +291,9 @@ fn the_rust_client_pays_a_region_that_the_map_gives_by_name() {
     let (client, mut sent) = (client.expect("it answers"), Vec::new());
     until("a payment goes through", || {
         let payment = bank.payment(1 + sent.len() as u128, 0, &[1], 5);
-        let results = client.create_transfers(&payment).expect("room").wait();
+        let results = results_of(client.create_transfers(&payment));
         sent.push(payment);
-        results
-            .expect("an answer")
-            .iter()
-            .all(|result| result.status.get() == CREATED)
+        results.iter().all(|result| result.status.get() == CREATED)
     });
     assert_eq!(bank.check(&sent), 1);
 }

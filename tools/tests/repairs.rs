@@ -9,6 +9,7 @@ use std::time::Duration;
 use engine::ledger_client::LedgerClient;
 
 use crate::cluster::{Cluster, Node};
+use crate::corruption::flip;
 use crate::ports::free_address;
 use crate::processes::{CLUSTER, copy, create_accounts, results_of, transfers, until};
 use crate::shell::trouble;
@@ -105,9 +106,7 @@ fn what_an_accepted_loss_discards_is_set_aside_on_every_node() {
     (0..3).for_each(|node| cluster.stop(&[node]));
     for folder in &folders {
         for (path, at) in places_in_log(&core(folder), &LOST.to_le_bytes()) {
-            let mut bytes = fs::read(&path).expect("a segment");
-            bytes[at] ^= 1;
-            fs::write(&path, bytes).expect("a writable file");
+            flip(&path, at as u64);
         }
     }
     cluster.start(1, "");

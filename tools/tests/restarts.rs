@@ -2,11 +2,12 @@
 //! when it cannot start.
 
 use std::fs;
-use std::os::unix::fs::{FileExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::Command;
 
 use crate::cluster::Cluster;
+use crate::corruption::flip;
 use crate::processes::{
     archive_files, create_accounts, create_transfers, credits, large_transfers, limited, until,
     wrapped,
@@ -44,12 +45,7 @@ fn a_wrong_bit_in_a_different_chapter_of_each_node_is_repaired() {
     for node in 0..3 {
         let path = archive_files(&cluster.folder_of(node), "chapter").remove(node);
         let bytes = fs::read(&path).expect("it can be read");
-        let file = fs::File::options()
-            .write(true)
-            .open(&path)
-            .expect("it can be written");
-        file.write_all_at(&[bytes[5_000] ^ 1], 5_000)
-            .expect("it can be written");
+        flip(&path, 5_000);
         intact.push((path, bytes));
     }
     cluster.start_all("");

@@ -36,6 +36,11 @@ const PATIENT: Plan = Plan {
     patience: "120s",
     ..Plan::SMALL
 };
+const TWO_GROUPS: Plan = Plan {
+    nodes: 3,
+    groups: 2,
+    ..PATIENT
+};
 const REPEATED: [u32; 2] = [Status::Exists.number(), Status::LinkedEventFailed.number()];
 
 #[test]
@@ -66,12 +71,7 @@ fn a_node_whose_map_lacks_the_payee_does_not_refuse_a_decided_payment() {
 
 #[test]
 fn an_empty_replica_does_not_end_a_request_of_many_chains() {
-    let plan = Plan {
-        nodes: 3,
-        groups: 2,
-        ..PATIENT
-    };
-    let mut bank = Bank::open(plan, &TWO_REGIONS, &[]);
+    let mut bank = Bank::open(TWO_GROUPS, &TWO_REGIONS, &[]);
     let mut reader = bank.client(DE);
     let ledger = bank.regions[DE].ledger();
     create_second_ledger(&mut reader, ledger);
@@ -102,12 +102,7 @@ fn an_empty_replica_does_not_end_a_request_of_many_chains() {
 
 #[test]
 fn of_two_clients_with_the_same_chain_one_creates_it_and_one_finds_it() {
-    let plan = Plan {
-        nodes: 3,
-        groups: 2,
-        ..PATIENT
-    };
-    let mut bank = Bank::open(plan, &TWO_REGIONS, &[]);
+    let mut bank = Bank::open(TWO_GROUPS, &TWO_REGIONS, &[]);
     let ledger = bank.regions[DE].ledger();
     let mut clients = [1, 2].map(|node| bank.client_at(DE, node));
     create_second_ledger(&mut clients[0], ledger);
@@ -290,22 +285,12 @@ fn closing_an_account_waits_for_a_payment_that_is_reserved_to_it() {
     let payment = bank.payment(1, DE, &[US, THIRD], 5);
     let mut paying = hold(&mut bank, &payment, THIRD, US);
     let ledger = bank.regions[US].ledger();
-    let empty = Transfer {
-        amount: u128::MAX.into(),
-        flags: TransferFlags::BALANCING_DEBIT
-            .with(TransferFlags::LINKED)
-            .0
-            .into(),
-        ..transfer(901, ledger, PAYEE, PAYER)
-    };
-    let close = Transfer {
-        amount: 0.into(),
-        flags: TransferFlags::CLOSING_DEBIT
-            .with(TransferFlags::PENDING)
-            .0
-            .into(),
-        ..transfer(902, ledger, PAYEE, PAYER)
-    };
+    let empty = transfer(901, ledger, PAYEE, PAYER)
+        .with_amount(u128::MAX)
+        .with_flags(TransferFlags::BALANCING_DEBIT | TransferFlags::LINKED);
+    let close = transfer(902, ledger, PAYEE, PAYER)
+        .with_amount(0)
+        .with_flags(TransferFlags::CLOSING_DEBIT | TransferFlags::PENDING);
     let mut closing = Request::send(bank.client(US), &[empty, close]);
     assert_eq!(closing.answer_within(Duration::from_secs(1)), None);
     bank[THIRD].signal(0, Signal::CONT);
@@ -510,10 +495,7 @@ fn chain_over_groups(id: u128, ledger: u32, is_forward: bool) -> Vec<Transfer> {
     } else {
         (PAYEE, PAYER)
     };
-    let first = Transfer {
-        flags: TransferFlags::LINKED.0.into(),
-        ..transfer(id * 16, ledger, from, to)
-    };
+    let first = transfer(id * 16, ledger, from, to).with_flags(TransferFlags::LINKED);
     vec![first, transfer(id * 16 + 1, ledger + 1, from + 10, to + 10)]
 }
 

@@ -226,15 +226,14 @@ fn an_import_that_the_rules_would_refuse_is_not_begun() {
     assert_eq!(counts.lines().count(), 1, "the total has them: {counts}");
     let mut hold = crate::http::flagged(transfer(13, 1, 2, 60, 1), "pending");
     hold["timeout"] = 3_600.into();
-    assert_eq!(http.write("/v1/transfers", &json!([hold])), ["created"]);
+    assert_eq!(http.pay(&[hold]), ["created"]);
     office.expect(&import, 1, "transfer 13, still pending, was tried");
     office.put(4, "");
     office.expect(&import, 0, "");
 }
 
 fn pay(http: &mut Http, id: u64, amount: u64) -> String {
-    http.write("/v1/transfers", &json!([transfer(id, 1, 2, amount, 1)]))
-        .remove(0)
+    http.pay(&[transfer(id, 1, 2, amount, 1)]).remove(0)
 }
 
 #[test]
@@ -312,10 +311,7 @@ fn freeze_and_audit(office: &Office, http: &mut Http) {
     let unmark =
         json!([{ "id": 16, "account_id": 3, "ledger": 2, "kind": "unmark", "name": "frozen" }]);
     assert_eq!(http.write("/v1/amendments", &unmark), ["created"]);
-    assert_eq!(
-        http.write("/v1/transfers", &json!([transfer(17, 3, 4, 5, 2)])),
-        ["created"]
-    );
+    assert_eq!(http.pay(&[transfer(17, 3, 4, 5, 2)]), ["created"]);
     office.expect("credit --ledger 1 --account 2 --set 9", 0, "");
     let log = office.json(&format!("rules log --since {checkpoint}"));
     assert_eq!(
@@ -355,10 +351,10 @@ fn a_limited_client_posts_its_pending_transfer_without_naming_the_ledger() {
     let (_cluster, office, mut http) = node();
     office.put(1, "[clients]\nlocal = { read = [1], pay = [1] }");
     let pending = flagged(transfer(10, 1, 2, 5, 1), "pending");
-    assert_eq!(http.write("/v1/transfers", &json!([pending])), ["created"]);
+    assert_eq!(http.pay(&[pending]), ["created"]);
     let post = flagged(
         json!({ "id": 11, "pending_id": 10, "amount": 5 }),
         "post_pending_transfer",
     );
-    assert_eq!(http.write("/v1/transfers", &json!([post])), ["created"]);
+    assert_eq!(http.pay(&[post]), ["created"]);
 }

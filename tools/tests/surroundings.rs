@@ -206,7 +206,6 @@ fn what_file_systems_put_into_a_new_mount_keeps_nobody_from_running() {
     let base = tempfile::tempdir().expect("a temporary folder");
     let folder = new_mount(base.path(), "data");
     let cold = format!("file://{}", new_mount(base.path(), "cold"));
-
     let checks = document_of(of_service(&DOCTOR).arg(&folder));
     let mut checks = checks["checks"].as_array().expect("a list").iter();
     let of_folder = checks.find(|check| check["name"] == "data folder");

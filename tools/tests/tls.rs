@@ -16,7 +16,7 @@ use crate::caller::Caller;
 use crate::cluster::{Builder, Cluster, caller_at};
 use crate::ports::free_address;
 use crate::processes::{
-    CLUSTER, Ends, copy, create_accounts, create_transfers, results_of, transfers, until,
+    CLUSTER, Ends, copy, create_accounts, create_transfers, results_of, transfers, until, wrapped,
 };
 use crate::shell::{Shell, trouble};
 
@@ -233,6 +233,13 @@ fn renewed_certificates_are_taken_up_and_bad_ones_are_told() {
     assert_eq!(told()["nodes"][0]["beside"]["tls"]["serial"], *serial);
 }
 
+/// Runs a script, whose `$0` is `quorate`, in a network namespace of its own.
+fn run_in_own_network(script: &str, folder: &Path) -> std::io::Result<std::process::Output> {
+    let mut command = wrapped(&["unshare", "-rn", "bash", "-c", script]);
+    command.env_remove("QUORATE_TIGERBEETLE");
+    command.current_dir(folder).output()
+}
+
 #[test]
 fn a_node_that_others_reach_without_certificates_starts_and_says_so() {
     let base = tempfile::tempdir().expect("a temporary folder");
@@ -242,20 +249,7 @@ fn a_node_that_others_reach_without_certificates_starts_and_says_so() {
         for _ in $(seq 600); do "$0" status --cluster 7 --addresses 127.0.0.1:4000 >status && break; sleep 0.1; done
         kill $!; wait"#;
     // The node runs in its own network namespace, so that nothing can actually reach it.
-    let mut command = std::process::Command::new("unshare");
-    command.args([
-        "--user",
-        "--map-root-user",
-        "--net",
-        "sh",
-        "-c",
-        script,
-        env!("CARGO_BIN_EXE_quorate"),
-    ]);
-    let output = command
-        .env_remove("QUORATE_TIGERBEETLE")
-        .current_dir(&base)
-        .output();
+    let output = run_in_own_network(script, base.path());
     if !base.path().join("status").exists() {
         return crate::skipping::skip("namespaces", format!("{output:?}"));
     }
@@ -280,12 +274,7 @@ fn a_gateway_on_all_addresses_asks_for_tls_except_from_its_own_user_on_the_loopb
         repeat held 192.0.2.1
         kill $!; wait"#;
     // The node runs in its own network namespace, so that nothing can actually reach it.
-    let mut command = std::process::Command::new("unshare");
-    command.args(["--user", "--map-root-user", "--net", "bash", "-c", script]);
-    let output = command
-        .arg(env!("CARGO_BIN_EXE_quorate"))
-        .current_dir(&base)
-        .output();
+    let output = run_in_own_network(script, base.path());
     let Ok(log) = std::fs::read_to_string(base.path().join("log")) else {
         return crate::skipping::skip("namespaces", format!("{output:?}"));
     };

@@ -30,9 +30,8 @@ fn is_put_right(io: Io) {
     let answers: Vec<Vec<u8>> = (0..BATCHES).map(|nth| send(nth).to_vec()).collect();
     let mut chapter = None;
     until("every node has a state with a chapter", || {
-        chapter = archive_files(&cluster.folder_of(2), "chapter-")
-            .into_iter()
-            .next();
+        let chapters = archive_files(&cluster.folder_of(2), "chapter-");
+        chapter = chapters.into_iter().next();
         chapter.is_some() && (0..3).all(|node| cluster.group(node)["image"].as_u64() > Some(0))
     });
     let chapter = chapter.expect("just seen");

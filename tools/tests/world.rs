@@ -37,6 +37,12 @@ fn run(folder: &TempDir, regions: &str, more: &str) -> Value {
     report
 }
 
+/// Runs the benchmark with one region, whose three replicas are at the three sites.
+fn run_in_one_country(more: &str) -> Value {
+    let folder = folder_of(&SITES.replace("WE", "EA").replace("NO", "EA"));
+    run(&folder, "--regions ea --replicas 3", more)
+}
+
 /// Returns the bytes carried by each link between two different clusters.
 fn bytes_abroad(report: &Value) -> Vec<u64> {
     let links = report["links"].as_array().expect("a list").iter();
@@ -58,12 +64,7 @@ fn only_reports_leave_a_region_whose_customers_pay_at_home() {
 
 #[test]
 fn long_links_carry_at_most_a_third_of_the_transfers_bytes() {
-    let one_country = folder_of(&SITES.replace("WE", "EA").replace("NO", "EA"));
-    let report = run(
-        &one_country,
-        "--regions ea --replicas 3",
-        "--abroad 0 --rate 50000 --duration 2s",
-    );
+    let report = run_in_one_country("--abroad 0 --rate 50000 --duration 2s");
     let created = report["pairs"][0]["created"].as_u64().expect("a number");
     let carried = report["links"][0]["bytes"].as_u64().expect("a number");
     let for_two_followers = 2 * 128 * created;
@@ -84,12 +85,7 @@ fn a_lost_region_is_restored_and_the_books_agree() {
 
 #[test]
 fn each_site_goes_dark_in_turn_and_the_report_has_every_second() {
-    let one_country = folder_of(&SITES.replace("WE", "EA").replace("NO", "EA"));
-    let report = run(
-        &one_country,
-        "--regions ea --replicas 3",
-        "--abroad 0 --rate 40 --cut sites --duration 7s",
-    );
+    let report = run_in_one_country("--abroad 0 --rate 40 --cut sites --duration 7s");
     let outages = report["outages"].as_array().expect("a list");
     let mut dark = Vec::from_iter(outages.iter().filter_map(|outage| outage["what"].as_str()));
     dark.sort_unstable();

@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 use engine::{Account, LedgerClient};
 use serde_json::Value;
 
-use crate::processes::{Ends, PATIENCE, outcome, quorate, transfers, until};
+use crate::processes::{Ends, outcome, quorate, results_of, transfers, until};
 
 const EXAMPLE: &str = include_str!("../../packaging/kubernetes.yaml");
 /// The variable that gives the folder of the test to its run inside the namespaces.
@@ -171,14 +171,10 @@ impl Pods {
         ];
         let clients = clients.map(|client| client.expect("the cluster answers"));
         let accounts = clients[0].create_accounts(&[1, 2].map(|id| Account::new(id, 1, 1)));
-        accounts
-            .expect("room")
-            .wait_for(PATIENCE)
-            .expect("two accounts");
+        results_of(accounts);
         let mut pay = |first: u128| {
             for (id, client) in (first..).zip(&clients) {
-                let paid = client.create_transfers(&transfers(id, 1)).expect("room");
-                paid.wait_for(PATIENCE).expect("the client finds the nodes");
+                results_of(client.create_transfers(&transfers(id, 1)));
                 assert!(changes.next().is_some(), "the feed goes on");
             }
         };

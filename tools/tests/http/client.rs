@@ -103,6 +103,12 @@ impl<S: Read + Write> Http<S> {
     pub(crate) fn write(&mut self, path: &str, events: &Value) -> Vec<String> {
         column(&self.post(path, events), "status")
     }
+
+    /// Sends transfers, and returns the status of each.
+    #[track_caller]
+    pub(crate) fn pay(&mut self, transfers: &[Value]) -> Vec<String> {
+        self.write("/v1/transfers", &Value::from(transfers))
+    }
 }
 
 /// Returns one string of each object in a list.

@@ -208,10 +208,7 @@ fn a_full_table_refuses_one_chain_and_the_answer_shows_the_others_as_booked() {
     clusters[0].remote().text("limits --transfers-max=100000");
     let hold = |id| flagged(transfer(id, 2, 1, 1, 1), "pending");
     de.write("/v1/transfers", &Value::from_iter((100..150).map(hold)));
-    assert_eq!(
-        de.write("/v1/transfers", &json!([hold(150)])),
-        ["pendings_full"]
-    );
+    assert_eq!(de.pay(&[hold(150)]), ["pendings_full"]);
     let mut linked_hold = hold(12);
     linked_hold["flags"] = json!(["linked", "pending"]);
     let events = json!([

@@ -14,10 +14,8 @@ fn killed_nodes_are_named_and_the_last_one_is_live_but_not_ready() {
     first.shows("/ready", &["503", "only 1 of 3"]);
     let [second, third] = [2, 3].map(|id| Node::start(&cluster, id, "location = '<Oslo>'"));
     let (code, said) = cluster.remote().run("status --watch 200ms --until healthy");
-    assert!(
-        code == Some(0) && said.contains("<Oslo>: 0 transfers/s") && said.contains("s to node 3"),
-        "{said}"
-    );
+    assert_eq!(code, Some(0), "{said}");
+    assert_contains!(said, "<Oslo>: 0 transfers/s", "s to node 3");
     first.shows(
         "/",
         &["<h1>Healthy", "&lt;Oslo&gt;", "go on if 1 node should fail"],

@@ -164,10 +164,7 @@ fn a_customer_learns_what_is_left_and_the_trail_has_each_release() {
         let flags = [&["post_pending_transfer"], flags].concat();
         json!({ "id": id, "pending_id": held, "ledger": 2, "amount": 500, "flags": flags })
     };
-    assert_eq!(
-        http.write("/v1/transfers", &json!([hold(201), hold(202), hold(203)])),
-        ["created"; 3]
-    );
+    assert_eq!(http.pay(&[hold(201), hold(202), hold(203)]), ["created"; 3]);
     for (chain, first) in [
         (json!([post(211, 201, &[])]), "created"),
         (
@@ -199,7 +196,7 @@ fn a_client_that_may_pay_but_not_read_posts_without_a_ledger_and_sees_no_foreign
     );
     let hold = flagged(transfer(201, 1, 2, 5, 1), "pending");
     let post = |id: u64, held: u64| json!([{ "id": id, "pending_id": held, "amount": 5, "flags": ["post_pending_transfer"] }]);
-    assert_eq!(http.write("/v1/transfers", &json!([hold])), ["created"]);
+    assert_eq!(http.pay(&[hold]), ["created"]);
     assert_eq!(http.write("/v1/transfers", &post(202, 201)), ["created"]);
     for status in ["pending_transfer_not_found", "id_already_failed"] {
         assert_eq!(http.write("/v1/transfers", &post(203, 999)), [status]);

@@ -131,13 +131,8 @@ fn a_node_runs_from_a_secret_volume_and_ends_the_connections_that_lose_their_tru
     cluster.start(0, "--awake-us=0 --tls tls/node-1");
     let holder = |name: &str, issuer: &Root, seconds: u64| {
         let folder = name.replace('/', "-");
-        secret(
-            &base.join("tls").join(&folder),
-            name,
-            issuer,
-            seconds,
-            &[&kept],
-        );
+        let dir = base.join("tls").join(&folder);
+        secret(&dir, name, issuer, seconds, &[&kept]);
         tls(base, &folder)
     };
     holder("operator/a", &kept, hour);
@@ -159,7 +154,8 @@ fn a_node_runs_from_a_secret_volume_and_ends_the_connections_that_lose_their_tru
         ("client/orphan", (&removed, hour)),
     ];
     let doomed = [0, 1].map(|at| {
-        let tls = holder(doomed[at].0, doomed[at].1);
+        let (name, (issuer, seconds)) = doomed[at];
+        let tls = holder(name, issuer, seconds);
         (
             at_core(core, &tls).expect("it is trusted"),
             at_gateway(gateway, &tls, 2 + at as u128),

@@ -40,10 +40,8 @@ fn a_new_bank_is_planned_and_a_region_that_cannot_survive_is_named() {
     let (code, text) = run(&["plan", "--world", "bank20x5"]);
     assert!(code == Some(2) && text.contains("--regions all"), "{text}");
     let (code, text) = run(&["plan", "--world", "--regions=de,xx"]);
-    assert!(
-        code == Some(2) && text.contains("no site in the country \"xx\""),
-        "{text}"
-    );
+    assert_eq!(code, Some(2), "{text}");
+    assert_contains!(text, "no site in the country \"xx\"");
 }
 
 #[test]
@@ -122,10 +120,8 @@ fn a_running_bank_is_planned_within_its_map() {
         json!([32.8, -96.8])
     );
     let (code, text) = run(&["plan", &address_of(&bank, DE)]);
-    assert!(
-        code == Some(2) && text.contains("region us may use 1 sites"),
-        "{text}"
-    );
+    assert_eq!(code, Some(2), "{text}");
+    assert_contains!(text, "region us may use 1 sites");
 
     let (code, plan) = plan_of(&[&address_of(&bank, DE), &format!("--map={}", file.display())]);
     let commands = |at: usize| {
