@@ -69,7 +69,7 @@ pub(crate) fn to_json(document: &impl Serialize) -> String {
     admin::json::write(document)
 }
 
-/// Formats a report as `output` asks: as text with `render`, or as JSON.
+/// Formats a report in the format `output`: as text with `render`, or as JSON.
 pub(crate) fn formatted<R: Serialize>(
     output: Output,
     report: &R,

@@ -117,7 +117,7 @@ impl Authority {
             fs::rename(&partial, dir).map_err(file("create", dir))?;
             sync(parent).map(|()| authority)
         };
-        // No certificate depends on these keys yet, so nothing is lost with them.
+        // No certificate depends on these keys yet, so they can be removed safely.
         create().inspect_err(|_| drop(fs::remove_dir_all(&partial)))
     }
 

@@ -46,11 +46,12 @@ pub(crate) fn open_valid(dir: &Path) -> Result<Tls, Failure> {
 }
 
 /// Returns which of the certificates behind `tls` has expired, with a sentence that says so. Only
-/// the links that `count` are examined.
+/// those links of the chain of certificates are examined that `count` selects.
 pub(crate) fn expired(tls: &Tls, count: impl Fn(Link) -> bool) -> Option<(Link, String)> {
     let now = SystemClock.wall() / 1_000_000_000;
     let periods = tls.credentials().periods();
-    // An authority comes first, because no renewal by it can help.
+    // An expired authority is reported first, because renewing a certificate that it has signed
+    // cannot help.
     let ended = periods
         .iter()
         .rfind(|period| count(period.link) && period.until <= now)?;

@@ -44,7 +44,7 @@ impl<'a> Ledger<'a> {
         })
     }
 
-    /// Returns a client that asks single groups of the same cluster.
+    /// Returns a client that sends requests to single groups of the same cluster.
     pub(crate) fn client_of_groups(&self) -> Result<engine::Client, Failure> {
         self.nodes.client(self.timeout)
     }
@@ -90,7 +90,7 @@ impl<'a> Ledger<'a> {
         }));
         let rows = self.ask_all_groups(|client| client.balances_at(&moments))?;
         if is_brief && rows.len() < moments.len() {
-            // A node of an earlier release has left moments out.
+            // A node of an earlier release has left some of the requested times out.
             return self.balances(accounts, time, false);
         }
         let by_id = rows.chunk_by(|one, next| one.account_id == next.account_id);
@@ -99,7 +99,7 @@ impl<'a> Ledger<'a> {
         {
             None => Ok(None),
             Some([only]) => Ok(Some(*only)),
-            // A balance names no ledger, so the account's own group is asked again.
+            // A balance names no ledger, so the request is repeated in the account's own group.
             Some(_) => {
                 let moment = moments.iter().filter(|one| one.account_id == account.id);
                 let (moment, ledger) = (Vec::from_iter(moment.copied()), account.ledger.get());

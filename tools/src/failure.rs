@@ -15,7 +15,7 @@ use crate::catalogue::{Entry, cluster, disk, environment};
 pub(crate) struct Failure {
     entry: &'static Entry,
     cause: String,
-    place: String,
+    location: String,
     fix: Vec<String>,
 }
 
@@ -31,7 +31,7 @@ impl Failure {
         Self {
             entry,
             cause: cause.into(),
-            place: place.into(),
+            location: place.into(),
             fix,
         }
     }
@@ -95,19 +95,19 @@ impl Failure {
 
     /// Replaces the `where` field of the error.
     pub(crate) fn at(mut self, place: &str) -> Self {
-        place.clone_into(&mut self.place);
+        place.clone_into(&mut self.location);
         self
     }
 
     /// Adds a line to the `where` field of the error.
     pub(crate) fn also_at(mut self, place: &str) -> Self {
-        self.place.extend(["\n", place]);
+        self.location.extend(["\n", place]);
         self
     }
 
     /// Returns the cause and the location as one text.
     pub(crate) fn evidence(&self) -> String {
-        format!("{}\n{}", self.cause, self.place)
+        format!("{}\n{}", self.cause, self.location)
     }
 
     /// Returns the title and the first line of the location, without the cause.
@@ -115,7 +115,7 @@ impl Failure {
         format!(
             "{} ({})",
             self.entry.title,
-            self.place.lines().next().unwrap_or_default()
+            self.location.lines().next().unwrap_or_default()
         )
     }
 
@@ -134,7 +134,7 @@ impl Failure {
                 code: self.entry.code,
                 title: self.entry.title,
                 cause: &self.cause,
-                place: &self.place,
+                place: &self.location,
                 fix: &self.fix,
                 more: format!("quorate explain {}", self.entry.code),
             },
@@ -163,7 +163,7 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "error[{}]: {}", self.entry.code, self.entry.title)?;
         write_field(f, "cause", self.cause.lines())?;
-        write_field(f, "where", self.place.lines())?;
+        write_field(f, "where", self.location.lines())?;
         write_field(f, "fix", self.fix.iter().map(String::as_str))?;
         writeln!(f, "  {:<9} quorate explain {}", "more", self.entry.code)
     }

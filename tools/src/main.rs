@@ -16,12 +16,12 @@ mod client;
 mod doctor;
 mod ending;
 mod failure;
+mod instants;
 mod keys;
 mod logger;
-mod moment;
+mod membership_change;
 mod nodes;
 mod old_spellings;
-mod orders;
 mod out_file;
 mod panics;
 mod quantity;
@@ -60,7 +60,7 @@ fn main() -> ExitCode {
     };
     events::flush();
     let answer = result.unwrap_or_else(|failure| report(output, &failure));
-    // The text may quote paths, values and the words of peers.
+    // The text may quote paths, values and messages of peers, so control characters are escaped.
     let text = printable_lines(&answer.text);
     let mut out = io::stdout().lock();
     match is_still_read(out.write_all(text.as_bytes()).and_then(|()| out.flush())) {

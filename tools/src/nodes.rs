@@ -197,7 +197,7 @@ fn connect(
     }
 }
 
-/// Calls `ask` for all places at once, so that an unreachable node delays no other.
+/// Calls `ask` for all addresses at once, so that an unreachable node delays no other.
 pub(crate) fn in_parallel<T: Send>(places: &[Place], ask: impl Fn(&Place) -> T + Sync) -> Vec<T> {
     thread::scope(|scope| {
         let ask = &ask;

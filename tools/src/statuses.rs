@@ -35,7 +35,7 @@ pub(crate) fn all() -> impl Iterator<Item = Status> {
     })
 }
 
-/// Returns the statuses with this name, in any case and with any marks between its words.
+/// Returns the statuses with this name, in any case and with any punctuation between its words.
 pub(crate) fn named(typed: &str) -> Vec<Status> {
     let letters = |name: &str| name.replace(['_', '-', ' '], "").to_lowercase();
     all()
@@ -43,7 +43,7 @@ pub(crate) fn named(typed: &str) -> Vec<Status> {
         .collect()
 }
 
-/// Removes the targets of Markdown's links, and its marks.
+/// Removes the targets of links and the other markup from a Markdown text.
 fn plain(markdown: &str) -> String {
     let mut pieces = markdown.split("](");
     let first = pieces.next().unwrap_or_default();

@@ -21,7 +21,7 @@ pub(crate) enum Cell {
     Word(&'static str),
     /// The name of each bit, and the bits that are set.
     Flags(&'static [&'static str], u16),
-    /// A time as the module `moment` displays it.
+    /// A time as the module `instants` displays it.
     Time(String),
     /// One line of text that a user has written, or that quotes one.
     Text(String),

@@ -183,7 +183,7 @@ impl Cluster {
         self.log(node)
     }
 
-    /// Kills the running nodes at the same moment, and starts all nodes with further flags.
+    /// Kills the running nodes at the same time, and starts all nodes with further flags.
     pub(crate) fn start_all(&mut self, flags: &str) {
         self.kill_all();
         (0..self.count()).for_each(|node| _ = self.start(node, flags));
@@ -200,7 +200,7 @@ impl Cluster {
         self.nodes.kill(&running).expect("they end");
     }
 
-    /// Sends SIGTERM to nodes at the same moment, and checks that they exit with success.
+    /// Sends SIGTERM to nodes at the same time, and checks that they exit with success.
     #[track_caller]
     pub(crate) fn stop(&mut self, nodes: &[usize]) {
         for &node in nodes {

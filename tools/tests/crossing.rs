@@ -149,7 +149,7 @@ fn a_reservation_that_its_gateway_has_left_is_given_back() {
     let layout = cluster.layout();
     let admin = LedgerClient::new(layout.clone()).expect("a client");
     create_accounts(&admin);
-    // Only the chain's last transfer is reserved. The deciding group never hears of the chain.
+    // Only the chain's last transfer is reserved. The deciding group never receives the chain.
     let event = chain(1, 2)[1];
     let group = u64::from(event.ledger.get()) % GROUPS;
     let head = Reserve {

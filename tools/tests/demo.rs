@@ -64,7 +64,7 @@ impl Demo {
         line.trim().to_owned()
     }
 
-    /// Types a command, and then asks for the state until a line satisfies `is_wanted`.
+    /// Types a command, and then requests the state until a line satisfies `is_wanted`.
     fn enter(&mut self, mut command: &str, mut is_wanted: impl FnMut(&str) -> bool) {
         until(command, || {
             let input = self.process.stdin.as_mut().expect("it is piped");

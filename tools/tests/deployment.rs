@@ -1,5 +1,5 @@
-//! Tests what deployments do to nodes: they interrupt `format`, order members before these exist,
-//! and move pods to new addresses.
+//! Tests what deployments do to nodes: they interrupt `format`, add members before these exist, and
+//! move pods to new addresses.
 
 mod kubernetes;
 

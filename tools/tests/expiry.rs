@@ -93,7 +93,8 @@ fn what_is_over_expires_from_the_store_and_its_objects_go() {
         told.next > oldest.1 && told.next <= told.applied,
         "{told:?}"
     );
-    // The remaining history can be read to the end, although more of it may expire meanwhile.
+    // The rest of the archived log can be read to the end, although more of it may expire
+    // meanwhile.
     let (mut next, mut read) = (told.next, 0);
     while next <= told.applied {
         let told = admin.history(GroupId(0), next).expect("it is answered");
@@ -142,7 +143,7 @@ fn told_by_the_tool(shell: &Shell) {
         "hits",
         "unused",
     );
-    // The command may ask a node that has not dropped the first entry yet.
+    // The command may query a node that has not dropped the first entry yet.
     let report = shell.until("history --count 1", |_, report| {
         report["gaps"][0].is_object()
     });

@@ -1,7 +1,7 @@
 //! Kills three nodes with SIGKILL while they seal and upload segments, and checks that every entry
 //! remains readable, also from the object store.
 
-mod last_moment;
+mod last_restore_point;
 mod lost_chapters;
 mod other_stores;
 
@@ -77,11 +77,11 @@ impl Run {
     }
 
     /// Runs several rounds that write until another segment is stored, kill all nodes with SIGKILL,
-    /// check their files and restart them. Then reads the entire history back.
+    /// check their files and restart them. Then reads the entire log back.
     fn go(&mut self, is_there: &dyn Fn() -> bool) {
         let mut admin = self.cluster.client(1);
         create_accounts(&mut admin);
-        // A store without a moment is no backup yet, and `cold verify` says so.
+        // A store without a restore point is no backup yet, and `cold verify` says so.
         until("the first moment", || {
             is_there() && verify(&self.cold, &self.keys)["intact"] == true
         });

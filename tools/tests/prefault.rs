@@ -11,7 +11,7 @@ use crate::processes::{create_accounts, create_transfers, quorate, transfers, un
 /// The most anonymous memory that an empty, idle node may use, in bytes.
 const IDLE_BYTES: u64 = 100_000_000;
 
-/// The number of transfers for which a node is asked to prefault memory, at 192 bytes each.
+/// The number of transfers for which a node is configured to prefault memory, at 192 bytes each.
 const TOLD: u64 = 1 << 20;
 const TOLD_BYTES: u64 = TOLD * 192;
 

@@ -441,7 +441,7 @@ fn a_standby_goes_back_to_an_older_store_only_if_told_and_follows_no_other_histo
     let saved = Standby::start(&site, &nodes, "standby").says("the standby has saved ");
     copy(site.path("standby"), site.path("spare"));
 
-    // Another cluster with the same number has a longer log and later moments.
+    // Another cluster with the same number has a longer log and later restore points.
     let mut other = Site::new(false);
     (0..4).for_each(|nth| _ = other.pay(1 + 10 * nth, 10 + 10 * nth));
     other.old.kill(0);

@@ -4,7 +4,7 @@ pub(crate) mod border;
 mod copies;
 mod customers;
 mod matrix;
-mod places;
+mod residency;
 
 use serde_json::{Value, json};
 
@@ -22,7 +22,7 @@ pub(crate) struct Office {
 }
 
 impl Office {
-    /// Opens an office in the folder of a cluster.
+    /// Creates the approvers' keys in the folder of a cluster.
     fn of(cluster: &Cluster) -> Self {
         let flags = format!("--addresses {}", cluster.at());
         Self::open(cluster.local().with(&flags), cluster.target.cluster)

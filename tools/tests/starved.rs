@@ -11,8 +11,8 @@ use rustix::process::Signal;
 use crate::cluster::Cluster;
 use crate::processes::{SetOnDrop, create_accounts, create_transfers, transfers, until};
 
-/// The time for which the starved process runs in each half second. Its peers hear from it often
-/// enough that they start no election.
+/// The time for which the starved process runs in each half second. Its peers receive messages from
+/// it so often that they start no election.
 const RUNS: Duration = Duration::from_millis(10);
 const STANDS: Duration = Duration::from_millis(490);
 /// The number of further requests during which the starved node must not regain the leadership.

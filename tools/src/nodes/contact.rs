@@ -111,8 +111,8 @@ fn is_typed_at(addresses: &[Place]) -> bool {
     first.is_some_and(|first| addresses.first() == Some(&first))
 }
 
-/// Returns the first of the places at which a node answers. The others may belong to former members,
-/// and the node that answers names the present ones.
+/// Returns the first of the addresses at which a node answers. The others may belong to former
+/// members, and the node that answers names the present ones.
 fn first_to_answer(
     mut places: Vec<Place>,
     cluster: u64,
@@ -131,7 +131,7 @@ fn first_to_answer(
     Err(unanswered(silent))
 }
 
-/// Returns the number of the cluster at these places. A node names its cluster when it refuses a
+/// Returns the number of the cluster at these addresses. A node names its cluster when it refuses a
 /// client of another one.
 fn cluster_at(places: &[Place]) -> Result<u64, Failure> {
     const GUESS: u64 = 0;

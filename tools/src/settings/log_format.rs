@@ -10,7 +10,7 @@ use admin::settings_file;
 
 use super::given::USUAL_FILE;
 
-/// Returns the format that a refused command line of `quorate start` asks for, as far as the line,
+/// Returns the format that a refused command line of `quorate start` requests, as far as the line,
 /// the environment and the settings file can be read. Other commands log text.
 pub(crate) fn of_refused(line: impl Iterator<Item = OsString>) -> Format {
     let line: Vec<OsString> = line.collect();

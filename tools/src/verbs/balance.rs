@@ -18,8 +18,8 @@ use crate::catalogue::cluster;
 use crate::choices::Output;
 use crate::client::{Ledger, warn_of_duplicates};
 use crate::failure::Failure;
-use crate::moment::{
-    Typed, display_instant, display_local, display_zone, parse_moment, parse_zone,
+use crate::instants::{
+    Typed, display_instant, display_local, display_zone, parse_instant, parse_zone,
 };
 use crate::nodes::Nodes;
 use crate::quantity::parse_positive_duration;
@@ -51,20 +51,20 @@ pub(crate) struct Arguments {
     pub(crate) nodes: Nodes,
 
     /// Show the balances at this time, including transfers at that very time [default: now]
-    #[arg(long, value_name = "TIME", value_parser = parse_moment, conflicts_with_all = ["since", "to", "before", "every", "code"])]
+    #[arg(long, value_name = "TIME", value_parser = parse_instant, conflicts_with_all = ["since", "to", "before", "every", "code"])]
     pub(crate) at: Option<Typed>,
 
     /// Show totals of debits and credits instead of balances, from this time on [default: the first
     /// transfer]
-    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    #[arg(long, value_name = "TIME", value_parser = parse_instant)]
     pub(crate) since: Option<Typed>,
 
     /// Show totals up to and including this time [default: now]
-    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    #[arg(long, value_name = "TIME", value_parser = parse_instant)]
     pub(crate) to: Option<Typed>,
 
     /// Show totals up to this time, but without it
-    #[arg(long, value_name = "TIME", value_parser = parse_moment, conflicts_with = "to")]
+    #[arg(long, value_name = "TIME", value_parser = parse_instant, conflicts_with = "to")]
     pub(crate) before: Option<Typed>,
 
     /// Time zone of the periods, of the output, and of times that name no zone: a name such as

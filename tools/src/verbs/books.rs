@@ -21,7 +21,7 @@ use tables::units::AmountReader;
 use crate::catalogue::usage;
 use crate::client::Ledger;
 use crate::failure::Failure;
-use crate::moment::{Moment, Typed, parse_zone};
+use crate::instants::{Moment, Typed, parse_zone};
 use crate::nodes::Nodes;
 use crate::quantity::parse_positive_duration;
 use crate::verbs::balance::times::moment_of;
@@ -168,7 +168,7 @@ pub(crate) fn parse_number(text: &str) -> Result<u128, &'static str> {
     numbers::plain(text).ok_or("expected a whole number, hexadecimal digits after 0x, or a UUID")
 }
 
-/// Returns the error for a report that would be too long. `fix` says how to ask for less.
+/// Returns the error for a report that would be too long. `fix` says how to request less.
 fn too_many_rows(fix: &str) -> Failure {
     let cause = format!("it would have more than {ROWS_MAX} rows");
     Failure::new(&usage::REPORT_TOO_LONG, cause, "the command line").with_fix(vec![fix.to_owned()])

@@ -362,8 +362,8 @@ fn list(dir: &Path) -> Result<Vec<Row>, Failure> {
     rows.collect()
 }
 
-/// Returns whether a folder is a holder's, or may be one that cannot be examined. Such a folder must
-/// not be passed over, because the list would then pass without it.
+/// Returns whether a folder is a holder's, or may be one that cannot be examined. Such a folder
+/// must not be skipped, because `cert list` would then succeed without having checked it.
 fn may_hold_certificate(dir: &Path) -> bool {
     let is_absent = |path: PathBuf| {
         let kind = path.symlink_metadata().err().map(|error| error.kind());

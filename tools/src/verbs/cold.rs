@@ -32,7 +32,7 @@ use crate::answer::{Answer, SCHEMA_VERSION, to_json};
 use crate::catalogue::{Entry, cold as entries, disk};
 use crate::choices::Output;
 use crate::failure::Failure;
-use crate::moment::{Typed, parse_moment};
+use crate::instants::{Typed, parse_instant};
 
 /// The flags that name an object store, its keys and a group in it.
 #[derive(Clone, Debug, Args)]
@@ -77,7 +77,7 @@ pub(crate) enum Action {
         #[arg(long, conflicts_with = "without_keys")]
         replay: bool,
         /// The time to replay, such as 2026-06-30T14:05:00Z or "2h ago" [default: the newest]
-        #[arg(long, requires = "replay", value_name = "TIME", value_parser = parse_moment)]
+        #[arg(long, requires = "replay", value_name = "TIME", value_parser = parse_instant)]
         at: Option<Typed>,
     },
     /// Download one sealed segment into a file
@@ -161,7 +161,7 @@ struct Report {
     /// The number of objects that no manifest references, left by interrupted uploads or by merges.
     /// A group's leader deletes them after a grace period.
     unnamed_objects: u64,
-    /// The states, and the times that can be restored; `fetch` does not look for them.
+    /// The stored snapshots, and the times that can be restored; `fetch` does not look for them.
     #[serde(skip_serializing_if = "Option::is_none")]
     backup: Option<Backup>,
 }
@@ -555,7 +555,8 @@ impl Session {
 }
 
 impl Report {
-    /// Returns the names of the segments, moments, states and blocks that were found lost.
+    /// Returns the names of the segments, restore points, stored snapshots and blocks that were
+    /// found lost.
     fn lost(&self) -> BTreeSet<String> {
         let segments = self.segments.iter().filter(|line| line.damage.is_some());
         let others = self.backup.iter().flat_map(Backup::lost);

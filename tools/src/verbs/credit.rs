@@ -13,7 +13,7 @@ use crate::catalogue::cluster;
 use crate::choices::Output;
 use crate::client::{Ledger, fresh_id};
 use crate::failure::Failure;
-use crate::moment::display_instant;
+use crate::instants::display_instant;
 use crate::nodes::Nodes;
 use crate::quantity::parse_positive_duration;
 

@@ -109,7 +109,7 @@ fn commands() -> io::Result<Receiver<String>> {
     Ok(commands)
 }
 
-/// Obeys commands until the demo is stopped or nobody reads its output.
+/// Executes commands until the demo is stopped or nobody reads its output.
 fn converse(
     mut demo: Demo,
     commands: &Receiver<String>,

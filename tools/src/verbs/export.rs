@@ -246,12 +246,12 @@ struct Backup {
     /// The copies that `--follow` keeps for its next update, by group.
     copies: BTreeMap<u64, GroupCopy>,
     folder: TempDir,
-    /// The cluster and the origin of the history that the copies have.
+    /// The cluster and the origin of the timeline that the copies belong to.
     history: Option<(u64, Option<u64>)>,
 }
 
 impl Backup {
-    /// Fails if the store has been replaced by that of another history since the last update.
+    /// Fails if the store has been replaced by that of another timeline since the last update.
     fn check_history(&mut self, route: &Route) -> Result<(), Failure> {
         let (cluster, origin) = (
             route.moment.source().cluster,

@@ -17,8 +17,8 @@ use crate::answer::{Answer, SCHEMA_VERSION, to_json};
 use crate::catalogue::{cluster, usage};
 use crate::choices::Output;
 use crate::failure::Failure;
+use crate::membership_change::Survey;
 use crate::nodes::Nodes;
-use crate::orders::Survey;
 use crate::quantity::{parse_cluster, parse_size};
 use crate::refusal;
 
@@ -140,7 +140,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     let data_dir = arguments.data_dir.display().to_string();
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let advice = advice(arguments.cores, arguments.groups, processors);
-    // A node that joins has no choice.
+    // A joining node takes its cores and groups from the cluster, so it gets no advice.
     let advice = advice.filter(|_| arguments.address.is_none());
     if let Some(advice) = &advice {
         ::log::warn!("{advice}");
@@ -221,8 +221,8 @@ fn join(arguments: &Arguments, address: &Place) -> Result<u32, Failure> {
     Ok(node)
 }
 
-/// Returns the node that `quorate cluster members` has ordered at this place and that has not joined yet. A
-/// dead voter at the place does not count, because its replacement takes a new id.
+/// Returns the node that `quorate cluster members` has added at this address and that has not
+/// joined yet. A dead voter at the address does not count, because its replacement takes a new id.
 fn awaited_at(cluster: &members::Progress, place: &Place) -> Option<u32> {
     let addresses = place.resolve().unwrap_or_default();
     let is_there = |node: &&members::Node| {

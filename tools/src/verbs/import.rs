@@ -24,7 +24,7 @@ use crate::catalogue::cluster;
 use crate::choices::Output;
 use crate::client::Ledger;
 use crate::failure::Failure;
-use crate::moment::display_instant as told;
+use crate::instants::display_instant;
 use crate::nodes::Nodes;
 use crate::quantity::parse_positive_duration;
 
@@ -33,14 +33,14 @@ mod history;
 mod open;
 mod proof;
 mod report;
+mod resume_point;
 mod rules;
-mod stand;
 mod transfers;
 
 use self::rules::{LIFT_RULES, RulesTrial};
 use history::History;
 use report::Report;
-use stand::Stand;
+use resume_point::Stand;
 use transfers::Replay;
 
 const EXAMPLES: &str = "\
@@ -119,8 +119,8 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
         let cause = format!("cluster {} has no account", arguments.from_cluster);
         return Err(Failure::new(&cluster::SOURCE_EMPTY, cause, import.places()));
     }
-    let accounts = stand::of_accounts(&mut import)?;
-    let transfers = stand::of_transfers(&mut import)?;
+    let accounts = resume_point::of_accounts(&mut import)?;
+    let transfers = resume_point::of_transfers(&mut import)?;
     import.rules = RulesTrial::begin(arguments, transfers.known)?;
     let mut history = History::default();
     import.read(&mut history)?;
@@ -154,7 +154,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     report.transfers = history.transfers;
     report.expired = history.expired;
     report.open = history.open.len();
-    report.until = told(report.until_ns);
+    report.until = display_instant(report.until_ns);
     Ok(Answer::done(match output {
         Output::Text => report::render(&report, arguments),
         Output::Json => to_json(&report),

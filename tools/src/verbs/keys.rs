@@ -171,7 +171,7 @@ fn add_key(path: &Path) -> io::Result<String> {
 }
 
 /// Checks or rotates the keyrings of a folder and of the copies that were set aside in it, and
-/// returns their places.
+/// returns their paths.
 fn visit_folder(
     dir: &Path,
     provider: &mut Provider,

@@ -14,8 +14,8 @@ use crate::answer::{Answer, formatted};
 use crate::catalogue::cluster;
 use crate::choices::Output;
 use crate::failure::Failure;
+use crate::membership_change::Survey;
 use crate::nodes::Nodes;
-use crate::orders::Survey;
 use crate::quantity::parse_positive_duration;
 
 const EXAMPLES: &str = "\

@@ -15,7 +15,7 @@ use crate::answer::{Answer, formatted};
 use crate::catalogue::{cluster, usage};
 use crate::choices::Output;
 use crate::failure::Failure;
-use crate::moment::{Typed, parse_moment};
+use crate::instants::{Typed, parse_instant};
 use crate::nodes::regions::{self, parse_named};
 use crate::quantity::parse_positive_duration;
 use crate::{client, refusal};
@@ -51,7 +51,7 @@ pub(crate) struct Arguments {
 
     /// The time to which the cluster was restored, in UTC unless it names a zone. Older payments
     /// are not compared [default: the whole history]
-    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    #[arg(long, value_name = "TIME", value_parser = parse_instant)]
     since: Option<Typed>,
 
     /// Show what would be done, and change nothing

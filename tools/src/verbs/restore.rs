@@ -19,7 +19,7 @@ use crate::answer::{Answer, SCHEMA_VERSION, formatted};
 use crate::catalogue::{Entry, cluster, cold, disk, restore as entries, usage};
 use crate::choices::Output;
 use crate::failure::Failure;
-use crate::moment::{Typed, parse_moment, parse_zone};
+use crate::instants::{Typed, parse_instant, parse_zone};
 use crate::quantity::{parse_cluster, parse_size};
 use crate::verbs::format::{Node, parse_node};
 use crate::{keys, refusal};
@@ -51,7 +51,7 @@ pub(crate) struct Arguments {
 
     /// Time to restore, such as 2026-12-20T02:00:00Z or "10m ago"; a day or a minute means its end
     /// [default: the newest moment]
-    #[arg(long, value_name = "TIME", value_parser = parse_moment, conflicts_with = "follow")]
+    #[arg(long, value_name = "TIME", value_parser = parse_instant, conflicts_with = "follow")]
     at: Option<Typed>,
 
     /// Time zone of a time that names none, such as Europe/Berlin or local [default: UTC]
@@ -337,7 +337,8 @@ fn of_object(error: &ObjectError) -> &'static Entry {
     }
 }
 
-/// Returns the entry and the ways on for an error after which the operator has to choose.
+/// Returns the catalogue's entry and the possible next steps for an error after which the operator
+/// has to choose.
 fn choice(error: &RestoreFailure) -> Option<(&'static Entry, Vec<String>)> {
     let at = |words: &str, time: &u64| format!("{words}:  --at {}", utc(*time));
     let give_up = "or give the old transfers up:  --in-place --accept-loss".to_owned();

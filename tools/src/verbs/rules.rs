@@ -1,4 +1,5 @@
-//! `quorate rules` prepares, approves and puts a region's file of rules, and asks what the rules have done.
+//! `quorate rules` prepares, approves and puts a region's file of rules, and shows what the rules
+//! have done.
 
 mod amend;
 mod approve;

@@ -89,7 +89,7 @@ fn look(arguments: &Arguments, call: &mut RollCall, output: Output) -> Result<An
     Ok(Answer::looked(text, is_reached))
 }
 
-/// Asks all nodes of a cluster once, and returns its health.
+/// Queries all nodes of a cluster once, and returns its health.
 pub(crate) fn health(nodes: &Nodes, timeout: Duration) -> Result<Cluster, Failure> {
     judge(nodes, timeout, &mut RollCall::default())
 }

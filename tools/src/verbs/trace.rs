@@ -1,7 +1,7 @@
 //! `quorate payments trace` follows one payment through its groups, regions and decider.
 //!
 //! Every group keeps the times at which it has reserved and ended its part. The command finds the
-//! transaction's number in one group, and then asks all groups of all given clusters.
+//! transaction's number in one group, and then queries all groups of all given clusters.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use crate::answer::{Answer, SCHEMA_VERSION, formatted};
 use crate::catalogue::usage;
 use crate::choices::Output;
 use crate::failure::Failure;
-use crate::moment::display_instant;
+use crate::instants::display_instant;
 use crate::nodes::regions::{self, parse_named};
 use crate::quantity::parse_positive_duration;
 use crate::table::columns;
@@ -59,7 +59,7 @@ pub(crate) struct Arguments {
 #[derive(Default, Serialize)]
 struct Report {
     schema_version: u32,
-    /// The transaction's number, or `None` if no group that was asked knows the id.
+    /// The transaction's number, or `None` if no group that was queried knows the id.
     transaction: Option<String>,
     /// The steps in the order of their times.
     steps: Vec<Step>,
@@ -162,7 +162,7 @@ fn connect(arguments: &Arguments, unanswered: &mut Vec<String>) -> Result<Vec<Re
     failure.filter(|_| all.is_empty()).map_or(Ok(all), Err)
 }
 
-/// Asks every group about an id, and returns each part with its region and its group's address.
+/// Queries every group for an id, and returns each part with its region and its group's address.
 fn ask(
     regions: &mut Vec<Region>,
     id: u128,

@@ -20,7 +20,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes};
 use crate::answer::{Answer, SCHEMA_VERSION, formatted};
 use crate::choices::Output;
 use crate::failure::Failure;
-use crate::moment::display_instant;
+use crate::instants::display_instant;
 use crate::nodes::Nodes;
 use crate::quantity::{parse_cluster, parse_positive_duration};
 

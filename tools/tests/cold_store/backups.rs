@@ -67,7 +67,7 @@ fn back_up(base: &Path, cold: &str) -> u64 {
     until("the transfers can be restored", || {
         let report = json(&quorate(&format!("cold ls {cold} --output json")));
         let last = report["backup"]["periods"][0].get("last");
-        // The identity may reach the store after the first moment.
+        // The identity may reach the store after the first restore point.
         last.is_some_and(|last| nanoseconds(last) > paid)
             && base.join("cold").join(IDENTITY).exists()
     });
@@ -151,7 +151,7 @@ fn a_store_that_has_lost_all_its_moments_is_damaged() {
     }
 }
 
-/// Checks a store that has intact segments and no moment.
+/// Checks a store that has intact segments and no restore point.
 fn is_no_backup(cold: &str) {
     let verified = quorate(&format!("cold verify {cold} --output json"));
     assert!(verified.status.success(), "{verified:?}");

@@ -1,4 +1,5 @@
-//! The processes and files of the test: the home region with three nodes, and another region with one.
+//! The processes and files of the test: the local region with three nodes, and another region with
+//! one.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -25,7 +26,7 @@ pub(super) const TELLER: &str = "client-teller";
 pub(super) const AUDITOR: &str = "auditor-books";
 pub(super) const OPERATOR: &str = "operator-admin";
 
-/// The cluster of the other region, and its account that the home region may debit.
+/// The cluster of the other region, and its account that the local region may debit.
 pub(super) const ABROAD: u64 = 1;
 pub(super) const SETTLEMENT_ABROAD: u128 = 100_001;
 
@@ -91,7 +92,7 @@ impl Node {
 }
 
 pub(super) struct Deployment {
-    /// The nodes and the present cluster number of the home region.
+    /// The nodes and the present cluster number of the local region.
     pub(super) nodes: Vec<Node>,
     pub(super) cluster: u64,
     pub(super) abroad: Node,
@@ -171,7 +172,7 @@ impl Deployment {
         self.local().text(line)
     }
 
-    /// Returns a shell for commands to the home region, with the certificate of a holder.
+    /// Returns a shell for commands to the local region, with the certificate of a holder.
     pub(super) fn shell(&self, holder: &str) -> Shell {
         let addresses = Vec::from_iter(self.nodes.iter().map(|node| node.listen.to_string()));
         let mut flags = format!(
@@ -229,7 +230,7 @@ impl Deployment {
         }
     }
 
-    /// Returns the home region's nodes as `--nodes` takes them.
+    /// Returns the local region's nodes as `--nodes` takes them.
     pub(super) fn listed(&self) -> String {
         let nodes = (1..).zip(&self.nodes);
         Vec::from_iter(nodes.map(|(id, node)| format!("{id}={}", node.listen))).join(",")
@@ -312,7 +313,7 @@ impl Deployment {
         self.abroad.process = Some(self.spawn(&self.abroad, &line));
     }
 
-    /// Starts a node of the home region with further flags. If it runs, it is killed first.
+    /// Starts a node of the local region with further flags. If it runs, it is killed first.
     pub(super) fn start(&mut self, at: usize, more: &str) {
         self.nodes[at].process = None;
         let (node, store) = (&self.nodes[at], &self.store);

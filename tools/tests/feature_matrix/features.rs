@@ -266,7 +266,7 @@ fn keep_a_secret(bank: &mut Bank) {
 }
 
 /// Voids the open transaction, and opens another. The test is its coordinator, and names the other
-/// region as its decider, so no resolver ends it within the map's patience.
+/// region as its decider, so no resolver ends it within the map's timeout.
 fn renew_the_transaction(bank: &mut Bank) {
     let mut client = bank.deployment.client(SHOP);
     let mut ask = |operation, body: &[u8]| {

@@ -10,7 +10,7 @@ use net::tigerbeetle::batches::Batches;
 use net::tigerbeetle::operation::{GET_ACCOUNT_TRANSFERS, LOOKUP_ACCOUNTS, LOOKUP_TRANSFERS};
 use rustls::{ClientConnection, StreamOwned};
 use serde_json::{Value, json};
-use zerocopy::{FromZeros, IntoBytes};
+use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use super::deployment::{Deployment, Release, SHOP};
 use super::model::{Balances, DOLLARS, Row, row_of};

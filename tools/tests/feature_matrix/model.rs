@@ -7,7 +7,7 @@ use engine::{CreateTransferStatus as Status, Transfer, TransferFlags as Flags};
 
 use super::interfaces::Interface;
 
-/// The ledgers of the groups 0 and 1 of the home region, and that of the other region.
+/// The ledgers of the groups 0 and 1 of the local region, and that of the other region.
 pub(super) const EUROS: u32 = 2;
 pub(super) const POINTS: u32 = 3;
 pub(super) const DOLLARS: u32 = 1_000;
@@ -49,7 +49,7 @@ pub(super) struct Model {
     /// All chains that were sent, and the number of those that came before the long history.
     requests: Vec<Vec<Transfer>>,
     old_requests: usize,
-    /// The places of the long history's samples in `transfers`.
+    /// The indexes of the long history's samples in `transfers`.
     samples: Range<usize>,
     /// The timestamp that each transfer had when it was first read.
     timestamps: BTreeMap<u128, u64>,
@@ -170,7 +170,7 @@ impl Model {
         accounts
     }
 
-    /// Checks all that an interface answers about the home region.
+    /// Checks all that an interface answers about the local region.
     pub(super) fn compare(&mut self, interface: &mut dyn Interface) {
         let (name, accounts) = (interface.name(), self.accounts_at_home());
         let ids = Vec::from_iter(accounts.keys().copied());

@@ -57,7 +57,7 @@ fn upgrade(bank: &mut Bank) {
     for shell in [deployment.shell(OPERATOR), deployment.shell_abroad()] {
         shell.text("upgrade --timeout 2m");
     }
-    // The nodes get the flags that their release has lacked.
+    // The nodes get the flags that their release lacked.
     if std::mem::replace(&mut deployment.release, Release::This) < Release::Third {
         deployment.start_abroad();
         deployment.start_all();

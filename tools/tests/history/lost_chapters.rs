@@ -19,7 +19,7 @@ const BATCH: u128 = 8_000;
 /// The store's address, followed by the flag for the keys.
 const STORE: &str = "@store --keys file:key";
 
-/// Returns a stopped node that has evicted a volume, and a store with a state that is later.
+/// Returns a stopped node that has evicted a volume, and a store with a later snapshot.
 fn with_evicted_history() -> Cluster {
     let limits = "--cold-disk 1 --snapshot-after 2MiB --log-keep 1MiB";
     let flags = format!("--cold-every 200ms {limits} --cold {STORE}");
@@ -38,7 +38,7 @@ fn with_evicted_history() -> Cluster {
         cluster.status(0)["history"]["rows_elsewhere"].as_u64() > Some(0)
     });
     cluster.kill(0);
-    // A store without a state gets a new one at once.
+    // A store without a snapshot gets a new one at once.
     let states = cluster.path("store").join(name::states_of(0));
     if states.exists() {
         fs::remove_dir_all(&states).expect("no node uses it");

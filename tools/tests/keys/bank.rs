@@ -266,7 +266,7 @@ impl Bank {
         assert_eq!(count_found(&mut self.client(), ids.clone()), ids.count());
     }
 
-    /// Checks the transfers like `look_up`, and that the history has no gap.
+    /// Checks the transfers like `look_up`, and that the archived log has no gap.
     pub(super) fn check(&self) {
         self.look_up();
         let (mut client, mut next) = (self.client(), 1);

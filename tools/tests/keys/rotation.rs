@@ -1,4 +1,4 @@
-//! Tests that a rotation reaches every place that has a wrapped key.
+//! Tests that a rotation reaches every folder and object that has a wrapped key.
 
 use std::collections::BTreeSet;
 use std::fs;

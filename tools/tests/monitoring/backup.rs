@@ -9,7 +9,7 @@ fn status(cluster: &Cluster, output: &str) -> String {
     cluster.remote().run(&format!("status --output {output}")).1
 }
 
-/// Waits until the newest moment is after the present and the backup is young, by `read`.
+/// Waits until the newest restore point is after the present and the backup is young, by `read`.
 fn catches_up(mut read: impl FnMut() -> Value) {
     let now = engine::clock::SystemClock.wall();
     until("the backup has caught up", || {

@@ -265,7 +265,7 @@ impl Bank {
             .filter(|at| !self.regions[*at].decides)
             .collect();
         let mut clients: Vec<Caller> = places.iter().map(|&at| self.client(at)).collect();
-        // A payment may reach a region after that region was asked, so each is asked twice.
+        // A payment may reach a region after that region was queried, so each is queried twice.
         until("no transaction is open", || {
             let mut twice = places.iter().chain(&places);
             twice.all(|at| self.has_open_transactions(*at) == Some(false))

@@ -1,4 +1,5 @@
-//! Tests the rule of local users at the gateway and at the proxy, and the proxy's name lookups.
+//! Tests the restriction to listed local users at the gateway and at the proxy, and the proxy's
+//! name lookups.
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};

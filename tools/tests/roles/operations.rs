@@ -270,7 +270,7 @@ fn floods_hurt_only_the_holder_that_sends_them() {
     let before = witness.look("nothing");
     let [mut auditor, mut other] =
         ["auditor-a", "client-other"].map(|it| bank.connect(&bank.tls(it)));
-    // Each request claims another client and another origin, and the highest session.
+    // Each request claims another client id and another client identity, and the highest session.
     let claiming = |group, operation, body: Vec<u8>, has_origin: bool| {
         move |at: u32| {
             let head = RequestHead {

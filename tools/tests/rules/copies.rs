@@ -5,7 +5,7 @@ use std::net::TcpListener;
 
 use super::Office;
 use super::border::has_bytes;
-use super::places::pay_secretly;
+use super::residency::pay_secretly;
 use crate::cluster::Cluster;
 use crate::processes::{create_accounts, quorate};
 

@@ -126,7 +126,7 @@ fn a_mark_of_an_owner_that_only_one_group_refuses_is_no_refusal() {
         ],
         ["created"; 2]
     );
-    // Group 1 is asked first and has the id 101, and group 0 has the id 102.
+    // Group 1 gets the request first and has the id 101, and group 0 has the id 102.
     let marks = [101, 102, 103].map(|id| json!({ "id": id, "kind": "mark_owner", "account_id": 7, "ledger": 0, "name": "frozen" }));
     assert_eq!(
         http.write("/v1/amendments", &json!(marks)),

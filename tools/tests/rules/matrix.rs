@@ -1,5 +1,6 @@
-//! Crosses every demand of a rule with every way to move money, in a region whose rules were put before an
-//! upgrade, and again after that region was restored. Each demand has a transfer code of its own.
+//! Combines every requirement of a rule with every way to move money, in a region whose rules were
+//! put before an upgrade, and again after that region was restored. Each requirement has a transfer
+//! code of its own.
 
 use engine::clock::SystemClock;
 use engine::{Account, Transfer, TransferFlags};
@@ -19,7 +20,7 @@ const FREE: u16 = 100;
 /// A transfer's amount, `user_data_64` and `user_data_32`, and whether it may move money.
 type Attempt = (u128, u64, u32, bool);
 
-/// Each demand, with the attempts that one payer makes in turn.
+/// Each requirement, with the attempts that one payer makes in turn.
 const DEMANDS: [(&str, &[Attempt]); 8] = [
     ("refuse = true", &[(5, 0, 0, false)]),
     (
@@ -273,7 +274,7 @@ fn every_demand_holds_on_every_way_after_an_upgrade_and_after_a_restore() {
         last_id: 1_000_000,
     };
     payers.try_every_demand(&WAYS);
-    // The pending transfer beside a payment abroad is never posted.
+    // The pending transfer beside a payment to another region is never posted.
     assert_eq!(reported(&office), WAYS.len() - 1);
 
     office.await_backup();

@@ -60,7 +60,7 @@ fn a_plan_is_run_by_the_benchmark() {
     let (code, plan) =
         plan_of(&[&[&world, "--regions=ea,we", "--deciders=2"], &sizes[..]].concat());
     assert_eq!(code, Some(0), "{plan}");
-    // Each region decides at its own site: three commits at home, the payee's, and the decider's.
+    // Each region decides at its own site: three local commits, the payee's, and the decider's.
     assert_eq!(
         plan["pairs"][1],
         json!({ "from": "ea", "to": "we", "predicted_ms": 30.0 })

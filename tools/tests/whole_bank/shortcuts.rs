@@ -1,5 +1,5 @@
-//! Tests the shortcut at real peering ports. The test takes the place of the payer's gateway, because
-//! regions on one machine are too near for the shortcut to gain anything.
+//! Tests the shortcut at real peering ports. The test acts as the payer's gateway, because regions
+//! on one machine are too near for the shortcut to gain anything.
 
 use std::collections::BTreeMap;
 

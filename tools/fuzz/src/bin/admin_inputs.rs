@@ -8,8 +8,8 @@
     reason = "the program is no library: its parsers are compiled in"
 )]
 
-#[path = "../../../src/moment.rs"]
-mod moment;
+#[path = "../../../src/instants.rs"]
+mod instants;
 #[path = "../../../src/quantity.rs"]
 mod quantity;
 
@@ -20,8 +20,8 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let _ = admin::profiler::flame_graph(&text);
     let _ = quantity::parse_duration(&text);
     let _ = quantity::parse_cluster(&text);
-    let zone = moment::parse_zone(&text).unwrap_or(jiff::tz::TimeZone::UTC);
-    if let Ok(moment) = moment::parse_moment(&text).and_then(|it| it.resolve(&zone, 1 << 60)) {
+    let zone = instants::parse_zone(&text).unwrap_or(jiff::tz::TimeZone::UTC);
+    if let Ok(moment) = instants::parse_instant(&text).and_then(|it| it.resolve(&zone, 1 << 60)) {
         // A day that a zone has skipped is empty.
         assert!(moment.first <= moment.last + 1);
     }

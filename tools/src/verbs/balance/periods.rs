@@ -8,7 +8,7 @@ use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use jiff::{Span, ToSpan};
 
-use crate::moment::{SECOND, clamp, start_of, timestamp};
+use crate::instants::{SECOND, clamp, start_of, timestamp};
 use crate::quantity::parse_positive_duration;
 
 const DAY: u64 = 86_400 * SECOND;
@@ -123,7 +123,7 @@ const fn common_divisor(one: u64, other: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::moment::{display_local, parse_moment, parse_zone};
+    use crate::instants::{display_local, parse_instant, parse_zone};
 
     #[test]
     fn periods_begin_where_people_say() {
@@ -144,7 +144,7 @@ mod tests {
         ];
         for (every, zone, text, expected) in cases {
             let zone = parse_zone(zone).expect("a zone");
-            let moment = parse_moment(text).and_then(|typed| typed.resolve(&zone, 0));
+            let moment = parse_instant(text).and_then(|typed| typed.resolve(&zone, 0));
             let every = parse_every(every).expect("a period");
             let begin = every.begin(moment.expect("a time").first, &zone);
             assert_eq!(display_local(begin, &zone), expected);

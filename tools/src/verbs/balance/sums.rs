@@ -15,7 +15,7 @@ use crate::answer::{Answer, SCHEMA_VERSION, formatted};
 use crate::choices::Output;
 use crate::client::Ledger;
 use crate::failure::Failure;
-use crate::moment::{SECOND, display_instant, display_local, display_zone};
+use crate::instants::{SECOND, display_instant, display_local, display_zone};
 
 /// The maximum number of periods in one request.
 const AT_ONCE: u32 = 8_000;

@@ -6,9 +6,9 @@ use jiff::tz::TimeZone;
 use super::Arguments;
 use crate::catalogue::usage;
 use crate::failure::Failure;
-use crate::moment::{Moment, Typed, display_local, display_zone};
+use crate::instants::{Moment, Typed, display_local, display_zone};
 
-/// The times that a command asks about. Both ends of a range are included.
+/// The times that a command queries. Both ends of a range are included.
 pub(super) struct Times {
     pub(super) zone: TimeZone,
     /// The time of the balances, or `None` for the current ones.

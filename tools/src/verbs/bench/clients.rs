@@ -11,13 +11,13 @@ use jiff::tz::TimeZone;
 
 use crate::catalogue::usage;
 use crate::failure::Failure;
-use crate::moment::{SECOND, Typed, display_instant, parse_moment};
+use crate::instants::{SECOND, Typed, display_instant, parse_instant};
 use crate::nodes::Nodes;
 use crate::quantity::parse_cluster;
 
-/// The flags that only the load straight to the leaders heeds.
+/// The flags that apply only to the load that is sent directly to the leaders.
 const UNHEEDED: [&str; 6] = ["tls", "scrape", "rules", "across", "connections", "window"];
-/// The flags that only a temporary cluster heeds.
+/// The flags that apply only to a temporary cluster.
 const OF_TEMPORARY: [&str; 8] = [
     "replicas",
     "cores",
@@ -81,7 +81,7 @@ pub(crate) struct Clients {
 
     /// Begin the load at this time, as in "2026-06-30 14:05", so that several machines load the cluster
     /// together. It is UTC unless it names a zone
-    #[arg(long, value_name = "WHEN", requires = "addresses", conflicts_with = "repeats", value_parser = parse_moment)]
+    #[arg(long, value_name = "WHEN", requires = "addresses", conflicts_with = "repeats", value_parser = parse_instant)]
     start_at: Option<Typed>,
 }
 
@@ -90,7 +90,8 @@ impl Clients {
         !self.addresses.is_empty()
     }
 
-    /// Returns the load that the flags describe, or `None` for the load straight to the leaders.
+    /// Returns the load that the flags describe, or `None` for the load that is sent directly to
+    /// the leaders.
     pub(super) fn load(&self, has_random_ids: bool) -> Result<Option<ClientLoad>, Failure> {
         if self.workload.is_none() && self.protocol.is_none() && !self.is_existing() {
             return Ok(None);

@@ -9,7 +9,7 @@ use crate::answer::Answer;
 use crate::choices::Format;
 use crate::client::Ledger;
 use crate::failure::Failure;
-use crate::moment::display_instant;
+use crate::instants::display_instant;
 use crate::table::{Cell, Table};
 use crate::verbs::balance::{find_all, parse_id};
 use crate::verbs::{balance, credit, prints_no_csv};

@@ -28,7 +28,7 @@ type Call<R> = Result<Pending<R>, LedgerClientError>;
 pub(crate) trait Booked: Event + KnownLayout + Unaligned {
     /// The plural that names these events in documents and in the manual.
     const NAME: &'static str;
-    /// The operation that tells which of some ids a group has used.
+    /// The operation that reports which of some ids a group has used.
     const FIND_USED: u8;
 
     /// The other kind of event, whose timestamps this kind cannot have.
@@ -55,7 +55,8 @@ pub(crate) trait Booked: Event + KnownLayout + Unaligned {
     /// in a flag that an import has added, the ledger may still take one for a repetition of the other.
     fn contradicts(&self, stored: &Self) -> bool;
 
-    /// Returns the status with which the event's own fields are refused, whatever the books contain.
+    /// Returns the status with which the event's own fields are refused, whatever the ledger's
+    /// state is.
     fn flaw_name(&self) -> Option<&'static str>;
 
     fn timestamp(&self) -> u64;
@@ -242,8 +243,8 @@ pub(super) enum Outcome {
 
 /// Sends one request, and returns the range and the outcome of each chain.
 ///
-/// The ledger checks only the first event of a repeated chain. The others are compared here, so that
-/// an edited row does not pass for booked.
+/// The ledger checks only the first event of a repeated chain. The others are compared here, so
+/// that an edited row is not mistaken for one that is booked.
 pub(super) fn send<T: Booked>(
     ledger: &Ledger,
     events: &[T],

@@ -1,7 +1,7 @@
 //! `quorate account load` and `quorate transfer load` book the rows of a file, in its order.
 
 mod checks;
-mod objections;
+mod rejections;
 mod stored;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -143,7 +143,7 @@ fn read_and_check<T: Booked>(
     options.ignored.clone_from(&arguments.ignore);
     let (bytes, name) = (bytes_of(&arguments.file)?, name_of(&arguments.file));
     let mut events = parse::<T>(&bytes, &options, &name)?;
-    objections::refuse(&checks::in_file(&events.all), &events, &name)?;
+    rejections::refuse(&checks::in_file(&events.all), &events, &name)?;
     let ledger = match arguments.connection.open() {
         Err(failure) if arguments.dry_run && failure.is(&usage::NO_CLUSTER_NAMED) => None,
         opened => Some(opened?),
@@ -161,7 +161,7 @@ fn read_and_check<T: Booked>(
     }
     drop(bytes);
     if let Some(ledger) = &ledger {
-        objections::refuse(
+        rejections::refuse(
             &checks::in_cluster(&events.all, &pendings, ledger)?,
             &events,
             &name,

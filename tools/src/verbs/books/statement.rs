@@ -12,7 +12,7 @@ use crate::catalogue::usage;
 use crate::choices::Format;
 use crate::client::Ledger;
 use crate::failure::Failure;
-use crate::moment::{Typed, display_local, parse_moment};
+use crate::instants::{Typed, display_local, parse_instant};
 use crate::table::{Cell, Table};
 use crate::verbs::balance::{find_all, parse_id};
 
@@ -35,7 +35,7 @@ const COLUMNS: [&str; 9] = [
     "reserved",
     "balance",
 ];
-/// The number of transfers that one request asks for.
+/// The number of transfers that one request fetches.
 const PAGE: u32 = 8_000;
 
 /// Flags of `quorate account statement`.
@@ -51,15 +51,15 @@ pub(crate) struct Arguments {
     ledger: Option<u32>,
 
     /// Begin at this time, or with this day or month [default: the first transfer]
-    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    #[arg(long, value_name = "TIME", value_parser = parse_instant)]
     since: Option<Typed>,
 
     /// End with this time, day or month [default: now]
-    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    #[arg(long, value_name = "TIME", value_parser = parse_instant)]
     to: Option<Typed>,
 
     /// End just before this time
-    #[arg(long, value_name = "TIME", value_parser = parse_moment, conflicts_with = "to")]
+    #[arg(long, value_name = "TIME", value_parser = parse_instant, conflicts_with = "to")]
     before: Option<Typed>,
 
     #[command(flatten)]

@@ -16,7 +16,7 @@ use crate::catalogue::{cluster, usage};
 use crate::choices::Format;
 use crate::client::{Ledger, warn_of_duplicates};
 use crate::failure::Failure;
-use crate::moment::display_instant;
+use crate::instants::display_instant;
 use crate::quantity::parse_positive_duration;
 use crate::table::{Cell, Table};
 use crate::verbs::balance::{find_all, parse_id};

@@ -1,4 +1,4 @@
-//! `quorate trial-balance` lists the debit and credit balances of each ledger at one moment, and
+//! `quorate trial-balance` lists the debit and credit balances of each ledger at one instant, and
 //! checks that their totals agree.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ use crate::answer::Answer;
 use crate::choices::Format;
 use crate::client::{Ledger, warn_of_duplicates};
 use crate::failure::Failure;
-use crate::moment::{Typed, parse_moment};
+use crate::instants::{Typed, parse_instant};
 use crate::table::{Cell, Table};
 
 const EXAMPLES: &str = "\
@@ -25,7 +25,7 @@ Examples:
 All balances are those of one moment, even while payments go on. Accounts without a balance are \
 left out. The exit code is 3 if the totals of a ledger differ.";
 
-/// The number of accounts that one request asks for.
+/// The number of accounts that one request fetches.
 const PAGE: u32 = 8_000;
 
 /// Flags of `quorate trial-balance`.
@@ -41,7 +41,7 @@ pub(crate) struct Arguments {
     by: By,
 
     /// Show the balances at this time, or at the end of this day or month [default: now]
-    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    #[arg(long, value_name = "TIME", value_parser = parse_instant)]
     at: Option<Typed>,
 
     #[command(flatten)]

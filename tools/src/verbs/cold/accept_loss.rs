@@ -19,7 +19,7 @@ use crate::answer::{Answer, SCHEMA_VERSION, to_json};
 use crate::catalogue::{cluster, cold};
 use crate::choices::Output;
 use crate::failure::Failure;
-use crate::moment::display_instant;
+use crate::instants::display_instant;
 use crate::nodes::Nodes;
 use crate::quantity::parse_positive_duration;
 
@@ -41,10 +41,10 @@ Balances stay as they are. Without these rows:
     Limit them to the times before or after.
 ";
 
-/// The time between two questions to a group that is still searching.
+/// The time between two queries to a group that is still searching.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
-/// The nanoseconds after which a question has the lost files examined again.
+/// The nanoseconds after which a query makes the leader examine the lost files again.
 const EXAMINED_NS: u64 = 2_500_000_000;
 
 /// Flags of `quorate backup accept-loss`.

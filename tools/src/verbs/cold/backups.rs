@@ -1,5 +1,5 @@
 //! The part of `quorate backup ls` and `verify` that concerns the backup: the times that can be
-//! restored, the states, and an estimate of how long a restore takes.
+//! restored, the stored snapshots, and an estimate of how long a restore takes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use serde::Serialize;
 use super::Session;
 use super::replay::Replayed;
 use crate::failure::Failure;
-use crate::moment::display_instant;
+use crate::instants::display_instant;
 use crate::verbs::restore;
 
 /// The rates in bytes per second that the estimate assumes. A transfer of `quorate bench` takes 8 to
@@ -29,7 +29,7 @@ use crate::verbs::restore;
 const STATE_RATE: u64 = 100 << 20;
 const LOG_RATE: u64 = 10 << 20;
 
-/// The remedy for a moment, a state or a block that cannot be read.
+/// The remedy for a restore point, a stored snapshot or a block that cannot be read.
 const BRING_BACK: &str = "bring the object back from another copy of the store: until then a restore uses a later moment or an older state, and only the listed times can be restored";
 
 /// The remedies for a chapter and for a file of a volume.
@@ -75,7 +75,7 @@ pub(super) struct Backup {
     is_broken: bool,
     #[serde(skip)]
     defects: Vec<ObjectError>,
-    /// The states that need chapters whose loss was accepted only later.
+    /// The stored snapshots that need chapters whose loss was accepted only later.
     #[serde(skip)]
     outdated: Vec<StateName>,
 }
@@ -182,7 +182,7 @@ async fn has_identity(store: &Store) -> Result<bool, ObjectError> {
 
 impl Backup {
     /// Examines the backup. `groups` are those that have a manifest, and `only` is the one that the
-    /// user asked for. `lost` has the names of the objects that are known to be lost.
+    /// user has selected. `lost` has the names of the objects that are known to be lost.
     pub(super) async fn examine(
         store: &Store,
         groups: &[u64],
@@ -288,7 +288,7 @@ impl Backup {
         self.states.is_empty() && self.periods.is_empty()
     }
 
-    /// Returns true if an object is damaged, or if the newest moment cannot be restored.
+    /// Returns true if an object is damaged, or if the newest restore point cannot be restored.
     pub(super) const fn is_damaged(&self) -> bool {
         !self.damaged.is_empty() || self.is_broken || self.shortfall.is_some()
     }

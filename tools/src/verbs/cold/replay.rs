@@ -13,14 +13,14 @@ use serde::Serialize;
 use super::Session;
 use crate::catalogue::{disk, usage};
 use crate::failure::Failure;
-use crate::moment::{Typed, display_instant};
+use crate::instants::{Typed, display_instant};
 use crate::verbs::restore;
 
 /// A replay in which every group had the cluster's digest.
 #[derive(Serialize)]
 pub(super) struct Replayed {
     time: String,
-    /// The time of the moment up to which the groups were replayed.
+    /// The time of the restore point up to which the groups were replayed.
     moment: String,
     /// The measured duration.
     nanoseconds: u64,
@@ -30,9 +30,10 @@ pub(super) struct Replayed {
 #[derive(Serialize)]
 struct ReplayedGroup {
     group: u64,
-    /// The index of the state from which the replay began, or 0 for the empty ledger.
+    /// The index of the stored snapshot from which the replay began, or 0 for the empty ledger.
     base: u64,
-    /// The number of entries that were applied. If it is 0, the state's own digest was compared.
+    /// The number of entries that were applied. If it is 0, the stored snapshot's own digest was
+    /// compared.
     entries: u64,
 }
 

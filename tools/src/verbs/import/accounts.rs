@@ -11,8 +11,8 @@ use ledger::transfer::Transfer;
 use net::tigerbeetle::operation::{GET_ACCOUNT_TRANSFERS, QUERY_ACCOUNTS};
 use zerocopy::FromZeros;
 
-use super::stand::with_limit;
-use super::{Import, told};
+use super::resume_point::with_limit;
+use super::{Import, display_instant};
 use crate::catalogue::cluster;
 use crate::failure::Failure;
 
@@ -89,7 +89,7 @@ fn create(import: &mut Import, accounts: &[Account]) -> Result<(), Failure> {
             let cause = format!(
                 "account {} of {}: {name}{}",
                 event.id.get(),
-                told(event.timestamp.get()),
+                display_instant(event.timestamp.get()),
                 super::hint(name)
             );
             let place = import.target.places();

@@ -14,7 +14,7 @@ use net::tigerbeetle::operation::LOOKUP_ACCOUNTS;
 use zerocopy::little_endian::U128;
 
 use super::history::{self, History};
-use super::{BATCH, Import, told};
+use super::{BATCH, Import, display_instant};
 use crate::catalogue::cluster;
 use crate::client::fresh_id;
 use crate::failure::Failure;
@@ -30,7 +30,10 @@ pub(super) fn refuse_closed(import: &mut Import, history: &History) -> Result<()
     let Some((change, account)) = found else {
         return Ok(());
     };
-    let (id, until) = (change.transfer_id.get(), told(history::expires_at(change)));
+    let (id, until) = (
+        change.transfer_id.get(),
+        display_instant(history::expires_at(change)),
+    );
     let cause = format!(
         "transfer {id} is pending until {until}, and its account {account} was closed since"
     );
@@ -72,7 +75,7 @@ fn sides(change: &ChangeEvent) -> [u128; 2] {
 /// timeouts.
 pub(super) fn make_anew(import: &mut Import, mut open: Vec<ChangeEvent>) -> Result<(), Failure> {
     open.sort_by_key(|change| change.transfer_timestamp.get());
-    // A trial has one event more.
+    // `try_first` appends one more event, which must fit into the request.
     for part in open.chunks(BATCH - 1) {
         spend_witnesses(import, part)?;
         let now = SystemClock.wall();
@@ -113,8 +116,9 @@ pub(super) fn make_anew(import: &mut Import, mut open: Vec<ChangeEvent>) -> Resu
     Ok(())
 }
 
-/// Fails if the new cluster would refuse one of these transfers. They are not `imported`, so a refusal would
-/// use up their ids. The trial therefore has other ids, and its chain ends in an invalid event.
+/// Fails if the new cluster would refuse one of these transfers. They are not `imported`, so a
+/// refusal would use up their ids. The test run therefore has other ids, and its chain ends in an
+/// invalid event.
 fn try_first(import: &mut Import, events: &[Transfer]) -> Result<(), Failure> {
     let ids = Vec::from_iter(events.iter().map(|event| event.id.get()));
     let there = import.target.ask(|client| client.lookup_transfers(&ids))?;

@@ -4,7 +4,7 @@
 use serde::Serialize;
 
 use super::history::History;
-use super::{Arguments, told};
+use super::{Arguments, display_instant};
 
 #[derive(Default, Serialize)]
 pub(super) struct Report {
@@ -48,7 +48,7 @@ pub(super) fn notes(history: &History, groups: u64, is_ahead: bool) -> Vec<Strin
         ));
     }
     if open > 0 && is_ahead {
-        let until = told(history.horizon());
+        let until = display_instant(history.horizon());
         notes.push(format!(
             "pending transfers with a timeout are open: {open}; the history from the first of them on ({until}) is left for a later run"
         ));

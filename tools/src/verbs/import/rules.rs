@@ -1,4 +1,4 @@
-//! Tries the new cluster's rules on the source's history, so that an import does not stop halfway.
+//! Tests the new cluster's rules on the source's history, so that an import does not stop halfway.
 
 use engine::clock::SystemClock;
 use ledger::change::ChangeEvent;
@@ -14,7 +14,7 @@ use crate::failure::Failure;
 pub(super) const LIFT_RULES: &str = "put a version without that rule, and run the import again; then put the \
     rule back, and add the present period to its total with  quorate rules try --counts";
 
-/// The trial of the version in force on the transfers that have not been imported yet.
+/// A dry run of the active rules on the transfers that have not been imported yet.
 #[derive(Default)]
 pub(super) struct RulesTrial {
     trying: Option<Trying>,

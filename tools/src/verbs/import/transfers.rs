@@ -15,7 +15,7 @@ use ledger::transfer::{Transfer, TransferFlags};
 use tables::changes;
 
 use super::history::page;
-use super::{BATCH, Import, told};
+use super::{BATCH, Import, display_instant};
 use crate::catalogue::cluster;
 use crate::failure::Failure;
 
@@ -192,7 +192,7 @@ impl Replay {
             return Ok(());
         }
         let name = status.map_or("unknown", Status::name);
-        let (id, at) = (event.id.get(), told(event.timestamp.get()));
+        let (id, at) = (event.id.get(), display_instant(event.timestamp.get()));
         let cause = format!("transfer {id} of {at}: {name}{}", super::hint(name));
         let place = import.target.places();
         Err(Failure::new(&cluster::IMPORT_STOPPED, cause, place))

@@ -8,7 +8,7 @@ use engine::members::{Sizes, Target};
 use serde::Serialize;
 
 use crate::answer::SCHEMA_VERSION;
-use crate::orders::Survey;
+use crate::membership_change::Survey;
 
 #[derive(Serialize)]
 pub(super) struct Report {

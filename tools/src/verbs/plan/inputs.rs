@@ -211,7 +211,7 @@ fn running(world: &mut World, region: &RegionView) -> Cluster {
 
 /// Adds the round trips between the nodes that answer for their regions.
 fn add_links(world: &mut World, bank: &Bank) {
-    // Other regions may reach the asked region through another node than the asked one.
+    // Other regions may reach the queried region through a node other than the queried one.
     for to in bank.regions.iter().filter(|to| to.name != bank.seen_from) {
         for from in &bank.regions {
             if let Some(trip_ns) = from.links.get(&to.name).and_then(|link| link.round_trip_ns) {

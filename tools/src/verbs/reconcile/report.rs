@@ -9,7 +9,7 @@ use transaction::address;
 use transaction::regions::Regions;
 
 use crate::answer::SCHEMA_VERSION;
-use crate::moment::display_instant;
+use crate::instants::display_instant;
 
 /// The maximum number of payments in the text. The JSON document has all.
 const CASES_MAX: usize = 100;

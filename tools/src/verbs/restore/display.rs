@@ -9,7 +9,7 @@ use engine::restore::Progress;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use serde::Serialize;
 
-use crate::moment::SECOND;
+use crate::instants::SECOND;
 
 /// The name that the log shows before each line.
 pub(super) const TARGET: &str = "quorate";
@@ -108,8 +108,8 @@ impl Display {
         }
     }
 
-    /// Logs a line unless one of its kind was logged a moment ago. A standby's steps are mentioned
-    /// only if one of them takes long.
+    /// Logs a line unless one of its kind was logged recently. A standby's steps are mentioned only
+    /// if one of them takes long.
     fn say(&self, kind: &'static str, level: log::Level, text: &str) {
         let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
         let now = SystemClock.now().0;

@@ -43,7 +43,8 @@ pub(super) struct Review {
     hash: String,
     /// The version with which the file was compared, if there is one.
     before: Option<u64>,
-    /// The version that waits for its moment, if there is one. The file replaces it, unless it is that version.
+    /// The version that is not active yet, if there is one. The file replaces it, unless it is that
+    /// version.
     waiting: Option<u64>,
     /// True if the file is the newest version itself.
     pub(super) is_known: bool,

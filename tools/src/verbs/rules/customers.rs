@@ -14,7 +14,7 @@ use crate::answer::Answer;
 use crate::catalogue::usage;
 use crate::choices::Format;
 use crate::failure::Failure;
-use crate::moment::display_instant;
+use crate::instants::display_instant;
 use crate::table::{Cell, Table};
 use crate::verbs::books::parse_number;
 

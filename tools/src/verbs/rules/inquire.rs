@@ -15,8 +15,8 @@ use crate::answer::{Answer, SCHEMA_VERSION, formatted, to_json};
 use crate::catalogue::{cluster, usage};
 use crate::choices::{Format, Output};
 use crate::failure::Failure;
-use crate::moment::{
-    SECOND, Typed, display_instant, display_local, parse_moment, parse_zone, start_of, timestamp,
+use crate::instants::{
+    SECOND, Typed, display_instant, display_local, parse_instant, parse_zone, start_of, timestamp,
 };
 use crate::table::{Cell, Table};
 use crate::verbs::balance::times::moment_of;
@@ -39,7 +39,7 @@ pub(super) struct ShowArguments {
 #[derive(Clone, Debug, Args)]
 pub(super) struct ReportArguments {
     /// The day, such as 2027-04-02, today or yesterday
-    #[arg(long, value_name = "DAY", value_parser = parse_moment)]
+    #[arg(long, value_name = "DAY", value_parser = parse_instant)]
     day: Typed,
 
     /// Time zone in which the day of single transfers begins; a sum has the period of its rule

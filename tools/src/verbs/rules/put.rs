@@ -24,7 +24,7 @@ use crate::answer::{Answer, formatted};
 use crate::catalogue::cluster;
 use crate::choices::Output;
 use crate::failure::Failure;
-use crate::orders::Survey;
+use crate::membership_change::Survey;
 
 const POLL: Duration = Duration::from_millis(50);
 
@@ -43,7 +43,7 @@ pub(super) struct Arguments {
 struct Report {
     #[serde(flatten)]
     review: Review,
-    /// True if the version is in force in every group, and false if it waits for its moment.
+    /// True if the version is in force in every group, and false if it is not active yet.
     is_in_force: bool,
 }
 

@@ -13,7 +13,7 @@ use crate::answer::Answer;
 use crate::catalogue::usage;
 use crate::choices::Format;
 use crate::failure::Failure;
-use crate::moment::{SECOND, display_instant};
+use crate::instants::{SECOND, display_instant};
 use crate::table::{self, Cell, Table};
 
 const DAY: u64 = 86_400 * SECOND;

@@ -36,8 +36,9 @@ pub(super) fn address(
     }
 }
 
-/// Makes sure that the API of a node in a region has a gateway, through which it pays abroad.
-/// Without `--tigerbeetle`, it gets one on the loopback that only the node's own user may use.
+/// Makes sure that the API of a node in a region has a gateway, through which it pays other
+/// regions. Without `--tigerbeetle`, it gets one on the loopback that only the node's own user may
+/// use.
 pub(super) fn with_gateway(
     arguments: &Arguments,
     options: &mut Options,

@@ -51,8 +51,8 @@ pub(crate) fn in_no_region(place: &str) -> Failure {
     Failure::new(&usage::CONFIGURATION, cause, place).with_fix(vec![fix.to_owned()])
 }
 
-/// Returns the view of the node at the given addresses that hears most regions, or `None` if the nodes
-/// are in no region.
+/// Returns the view of the node at the given addresses that receives reports from the most regions,
+/// or `None` if the nodes are in no region.
 pub(crate) fn fetch(nodes: &Nodes, timeout: Duration) -> Result<Option<Bank>, Failure> {
     let contact = nodes.contact()?;
     let ask = |address| {

@@ -1,4 +1,4 @@
-//! Decides which nodes `quorate status` asks: those at the given addresses, and all members that
+//! Decides which nodes `quorate status` queries: those at the given addresses, and all members that
 //! they name.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ pub(super) struct RollCall {
 type Answers<T> = Vec<(Place, Result<Present<T>, Silence>)>;
 
 impl RollCall {
-    /// Asks every node, and returns one answer or silence for each.
+    /// Queries every node, and returns for each its answer or the reason why there is none.
     pub(super) fn take<T: Send>(
         &mut self,
         given: &[Place],

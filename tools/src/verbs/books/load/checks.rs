@@ -1,7 +1,8 @@
 //! Finds the rows that the ledger is certain to refuse, before any is sent.
 //!
-//! Some refusals cannot be undone: a missing account spends the transfer's id, and an imported row finds no
-//! place once a later one is booked. Balances and rules may change at any time, so they are not judged here.
+//! Some refusals cannot be undone: a missing account spends the transfer's id, and an imported row
+//! cannot be booked after a row with a later timestamp. Balances and rules may change at any time,
+//! so they are not judged here.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,13 +15,13 @@ use ledger::filter::QueryFilter;
 use ledger::transfer::TransferFlags;
 use zerocopy::FromZeros;
 
-use super::objections::{Found, Objection};
+use super::rejections::{Found, Objection};
 use super::stored::{self, Pendings};
 use crate::client::Ledger;
 use crate::failure::Failure;
 use crate::verbs::books::booking::{Booked, ById, IDS_AT_ONCE, lookup};
 
-/// Returns the objections that need no cluster.
+/// Returns the rejections that can be found without a cluster.
 pub(super) fn in_file<T: Booked>(events: &[T]) -> Vec<Found> {
     let now = SystemClock.wall();
     let status = |event: &T| match (event.has("imported"), event.timestamp()) {
@@ -64,8 +65,9 @@ fn out_of_order<T: Booked>(events: &[T], group_of: impl Fn(&T) -> Option<u64>) -
     found
 }
 
-/// Returns the objections that follow from the cluster's accounts and transfers. A row that is booked as it stands
-/// has none, and neither has one whose id is spent, because a second load must get past what the first has done.
+/// Returns the rejections that follow from the cluster's accounts and transfers. A row that is
+/// booked as it stands has none, and neither has one whose id is spent, because a second load must
+/// get past what the first has done.
 pub(super) fn in_cluster<T: Booked>(
     events: &[T],
     pendings: &Pendings,
@@ -174,7 +176,7 @@ fn closed_by(transfer: &Transfer) -> impl Iterator<Item = (u128, u32)> {
 }
 
 impl Books<'_> {
-    /// Takes the next row, and returns the objection to it.
+    /// Takes the next row, and returns the reason why it would be refused.
     fn take(&mut self, transfer: &Transfer) -> Option<Objection> {
         let flags = transfer.flags();
         if flags.has(TransferFlags::RESOLVING) {
@@ -246,7 +248,8 @@ impl Books<'_> {
     }
 }
 
-/// Finds the imported rows whose timestamps the history of their group has passed, or has taken.
+/// Finds the imported rows whose timestamps are not later than the newest one of their group, or
+/// are already in use.
 fn misplaced_imports<T: Booked>(
     events: &[T],
     pendings: &Pendings,

@@ -39,7 +39,7 @@ impl Office {
     /// Waits until the backup has everything that has been answered so far.
     pub(super) fn await_backup(&self) {
         let now = engine::clock::SystemClock.wall();
-        // An idle cluster stores no further moment.
+        // An idle cluster stores no further restore point.
         self.expect("account create 77777 --ledger 1000", 0, "");
         self.shell
             .status_when(|status| status["backup"]["newest_ns"].as_u64() >= Some(now));

@@ -11,7 +11,8 @@ use zerocopy::IntoBytes;
 use crate::cluster::Cluster;
 use crate::processes::{create_accounts, create_transfers, credits, transfers, until};
 
-/// Starts nodes with two groups and two accounts, which make no moment by themselves after the first.
+/// Starts nodes with two groups and two accounts, which make no restore point by themselves after
+/// the first.
 fn start(count: u32) -> Cluster {
     let flags = "--cold @store --cold-every 1h";
     let cluster = Cluster::of(count).groups(2).flags(flags).started();

@@ -4,7 +4,7 @@ use tables::events::Events;
 
 use super::file_refused;
 use crate::failure::Failure;
-use crate::moment::display_instant;
+use crate::instants::display_instant;
 use crate::statuses;
 use crate::verbs::books::booking::Booked;
 
@@ -31,10 +31,10 @@ pub(super) enum Objection {
     StoredDifferently(u32),
 }
 
-/// The index of a row, and the objection to it.
+/// The index of a row, and the reason why it would be refused.
 pub(super) type Found = (usize, Objection);
 
-/// Fails if there is an objection, and lists the first ones with their lines.
+/// Fails if any row would be refused, and lists the first such rows with their lines.
 pub(super) fn refuse<T: Booked>(
     found: &[Found],
     events: &Events<T>,

@@ -185,7 +185,7 @@ impl<'a> Survey<'a> {
                 Some(lacks) if reached < groups => {
                     open.push(format!("node {node} lacks {lacks} entries"))
                 }
-                // Wait for the archived history too, because a removed node may have the only other
+                // Wait for the archived log too, because a removed node may have the only other
                 // copy.
                 _ if !self.newest.removed.is_empty()
                     && self.sum(node, |core| core.lacks_history.into()) > 0 =>

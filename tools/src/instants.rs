@@ -71,7 +71,7 @@ pub(crate) fn parse_zone(text: &str) -> Result<TimeZone, String> {
 }
 
 /// Parses a point in time.
-pub(crate) fn parse_moment(text: &str) -> Result<Typed, String> {
+pub(crate) fn parse_instant(text: &str) -> Result<Typed, String> {
     // This also replaces no-break spaces.
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     if let Ok(mail) = rfc2822::parse(&text) {
@@ -322,7 +322,7 @@ mod tests {
     const JULY: u64 = 1_782_864_000 * SECOND;
 
     fn read(text: &str) -> Result<Moment, String> {
-        parse_moment(text)?.resolve(&TimeZone::UTC, JULY)
+        parse_instant(text)?.resolve(&TimeZone::UTC, JULY)
     }
 
     fn check(text: &str, first: u64, last: u64) {
