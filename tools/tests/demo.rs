@@ -64,7 +64,7 @@ impl Demo {
         line.trim().to_owned()
     }
 
-    /// Types a command, and then asks for the state until a line satisfies `is_wanted`.
+    /// Types a command, and then requests the state until a line satisfies `is_wanted`.
     fn enter(&mut self, mut command: &str, mut is_wanted: impl FnMut(&str) -> bool) {
         until(command, || {
             let input = self.process.stdin.as_mut().expect("it is piped");
@@ -123,10 +123,7 @@ impl Demo {
             payee.get(&account)["credits_posted"] == "102500"
         });
         let output = output_of(&mut quorate(&Vec::from_iter(statement.split(' ').skip(1))));
-        assert!(
-            String::from_utf8_lossy(&output.stdout).contains("97500"),
-            "{output:?}"
-        );
+        assert_contains!(String::from_utf8_lossy(&output.stdout), "97500");
         transfers
     }
 
@@ -210,8 +207,8 @@ fn payments_to_a_region_that_is_cut_off_hold_up_no_local_one() {
     }));
     let mut local = Http::to(api);
     let chain = json!([
-        flagged(transfer(3, (101, 102), 1, 1000), "linked"),
-        transfer(4, (102, 101), 1, 1000)
+        flagged(transfer(3, 101, 102, 1, 1000), "linked"),
+        transfer(4, 102, 101, 1, 1000)
     ]);
     assert_eq!(local.write("/v1/transfers", &chain), ["created"; 2]);
     let last = waiting.last().expect("there are twelve").0.get_ref();

@@ -1,7 +1,7 @@
 //! Kills three nodes with SIGKILL while they seal and upload segments, and checks that every entry
 //! remains readable, also from the object store.
 
-mod last_moment;
+mod last_restore_point;
 mod lost_chapters;
 mod other_stores;
 
@@ -16,8 +16,8 @@ use zerocopy::IntoBytes;
 
 use crate::cluster::Cluster;
 use crate::processes::{
-    PATIENCE, count_found, create_accounts, create_transfers, eventually, large_transfers,
-    output_of, quorate, status, until,
+    PATIENCE, archive_files, count_found, create_accounts, create_transfers, document_of,
+    eventually, large_transfers, quorate, status, until,
 };
 use crate::shell::words;
 
@@ -26,9 +26,7 @@ const BATCH: u128 = 8_000;
 const ROUNDS: usize = 3;
 
 pub(crate) fn json(arguments: &[&str]) -> Value {
-    let output = output_of(quorate(arguments).args(["--output", "json"]));
-    serde_json::from_slice(&output.stdout)
-        .unwrap_or_else(|error| panic!("{arguments:?}: {error}: {output:?}"))
+    document_of(quorate(arguments).args(["--output", "json"]))
 }
 
 /// Returns the first and last index of each segment in the object store's manifest.
@@ -43,11 +41,7 @@ pub(crate) fn stored(cold: &str) -> Vec<(u64, u64)> {
 
 /// Returns the first and last index of each sealed segment on a node's disk.
 fn sealed(dir: &Path) -> BTreeMap<u64, u64> {
-    let archive = dir.join("core-000/archive");
-    let files = std::fs::read_dir(archive).expect("an archive");
-    let paths = files.map(|file| file.expect("a file").path());
-    let sealed = paths.filter(|path| path.to_string_lossy().contains("/sealed-"));
-    let whole = sealed.filter(|path| path.extension().is_none());
+    let whole = archive_files(dir, "sealed-").into_iter();
     let open = |path: std::path::PathBuf| {
         let bytes = std::fs::read(&path).expect("it is there");
         let segment = sealed::SegmentReader::open(bytes).expect("it is sound");
@@ -83,11 +77,11 @@ impl Run {
     }
 
     /// Runs several rounds that write until another segment is stored, kill all nodes with SIGKILL,
-    /// check their files and restart them. Then reads the entire history back.
+    /// check their files and restart them. Then reads the entire log back.
     fn go(&mut self, is_there: &dyn Fn() -> bool) {
         let mut admin = self.cluster.client(1);
         create_accounts(&mut admin);
-        // A store without a moment is no backup yet, and `cold verify` says so.
+        // A store without a restore point is no backup yet, and `cold verify` says so.
         until("the first moment", || {
             is_there() && verify(&self.cold, &self.keys)["intact"] == true
         });

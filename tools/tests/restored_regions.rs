@@ -36,6 +36,11 @@ const PATIENT: Plan = Plan {
     patience: "120s",
     ..Plan::SMALL
 };
+const TWO_GROUPS: Plan = Plan {
+    nodes: 3,
+    groups: 2,
+    ..PATIENT
+};
 const REPEATED: [u32; 2] = [Status::Exists.number(), Status::LinkedEventFailed.number()];
 
 #[test]
@@ -66,17 +71,12 @@ fn a_node_whose_map_lacks_the_payee_does_not_refuse_a_decided_payment() {
 
 #[test]
 fn an_empty_replica_does_not_end_a_request_of_many_chains() {
-    let plan = Plan {
-        nodes: 3,
-        groups: 2,
-        ..PATIENT
-    };
-    let mut bank = Bank::open(plan, &TWO_REGIONS, &[]);
+    let mut bank = Bank::open(TWO_GROUPS, &TWO_REGIONS, &[]);
     let mut reader = bank.client(DE);
     let ledger = bank.regions[DE].ledger();
     create_second_ledger(&mut reader, ledger);
     // A balancing transfer needs its account alone, so the chains are executed one by one. The
-    // invalid transfer at the end keeps them from succeeding together in a trial.
+    // invalid transfer at the end keeps them from succeeding together in a combined attempt.
     let chain = |id| {
         let mut chain = chain_over_groups(id, ledger, id % 2 == 0);
         chain[1].flags = TransferFlags::BALANCING_DEBIT.0.into();
@@ -102,12 +102,7 @@ fn an_empty_replica_does_not_end_a_request_of_many_chains() {
 
 #[test]
 fn of_two_clients_with_the_same_chain_one_creates_it_and_one_finds_it() {
-    let plan = Plan {
-        nodes: 3,
-        groups: 2,
-        ..PATIENT
-    };
-    let mut bank = Bank::open(plan, &TWO_REGIONS, &[]);
+    let mut bank = Bank::open(TWO_GROUPS, &TWO_REGIONS, &[]);
     let ledger = bank.regions[DE].ledger();
     let mut clients = [1, 2].map(|node| bank.client_at(DE, node));
     create_second_ledger(&mut clients[0], ledger);
@@ -173,7 +168,7 @@ fn a_reservation_whose_decider_is_down_is_reported_and_ends_without_its_payer() 
     let mut bank = Bank::open(PATIENT, &THREE_REGIONS, &[NORTH]);
     bank.write("short.toml", &bank.map_without("", "1s"));
     bank.start(US, "short.toml");
-    // Otherwise the payee's short patience would end the payment before the test has seen it.
+    // Otherwise the payee's short timeout would end the payment before the test has seen it.
     bank[decider].kill(0);
     assert_eq!(open_transactions(&bank, US), [Value::Null; 0]);
     let payment = bank.payment(1, DE, &[US, THIRD], 5);
@@ -226,7 +221,7 @@ fn reconcile_books_the_payments_that_a_region_lost_when_it_was_put_back() {
     until("it is reported again", || went_back() == Some(true));
     for alone in [client, operator] {
         let said = reconcile(&bank, &[alone], 1);
-        assert!(said.contains("a client's and an operator's"), "{said}");
+        assert_contains!(said, "a client's and an operator's");
     }
     for (flags, code, text) in [
         (
@@ -257,7 +252,7 @@ fn a_payment_of_a_replaced_cluster_waits_for_reconcile_which_needs_the_new_map_e
     bank[DE].kill(0);
     bank.start(THIRD, MAP);
     let said = reconcile(&bank, &[], 3);
-    assert!(said.contains("region de"), "{said}");
+    assert_contains!(said, "region de");
 
     // The successor has none of the old cluster's payments.
     bank[DE].target.cluster = 50;
@@ -266,21 +261,15 @@ fn a_payment_of_a_replaced_cluster_waits_for_reconcile_which_needs_the_new_map_e
     edit_map(&bank, "120s", "1s");
     [DE, US].iter().for_each(|&at| bank.start(at, MAP));
     let said = reconcile(&bank, &[], 1);
-    assert!(
-        said.contains("node 1 of region in has another map"),
-        "{said}"
-    );
+    assert_contains!(said, "node 1 of region in has another map");
     bank.start(THIRD, MAP);
     for kind in ["transaction_stuck", "region_went_back"] {
         until(kind, || reports(&bank, US, kind));
     }
     let waits_for = open_transactions(&bank, US)[0]["waits_for"].to_string();
-    assert!(
-        waits_for.contains("quorate payments reconcile"),
-        "{waits_for}"
-    );
+    assert_contains!(waits_for, "quorate payments reconcile");
     let said = reconcile(&bank, &[], 0);
-    assert!(said.contains("posted: 0, voided: 1, partial: 2"), "{said}");
+    assert_contains!(said, "posted: 0, voided: 1, partial: 2");
     let debt = balance(&mut bank, US, 200_049);
     let sums = [debt.debits_pending, debt.debits_posted, debt.credits_posted];
     assert_eq!(sums.map(|sum| sum.get()), [0, 10, 10]);
@@ -296,22 +285,12 @@ fn closing_an_account_waits_for_a_payment_that_is_reserved_to_it() {
     let payment = bank.payment(1, DE, &[US, THIRD], 5);
     let mut paying = hold(&mut bank, &payment, THIRD, US);
     let ledger = bank.regions[US].ledger();
-    let empty = Transfer {
-        amount: u128::MAX.into(),
-        flags: TransferFlags::BALANCING_DEBIT
-            .with(TransferFlags::LINKED)
-            .0
-            .into(),
-        ..transfer(901, ledger, PAYEE, PAYER)
-    };
-    let close = Transfer {
-        amount: 0.into(),
-        flags: TransferFlags::CLOSING_DEBIT
-            .with(TransferFlags::PENDING)
-            .0
-            .into(),
-        ..transfer(902, ledger, PAYEE, PAYER)
-    };
+    let empty = transfer(901, ledger, PAYEE, PAYER)
+        .with_amount(u128::MAX)
+        .with_flags(TransferFlags::BALANCING_DEBIT | TransferFlags::LINKED);
+    let close = transfer(902, ledger, PAYEE, PAYER)
+        .with_amount(0)
+        .with_flags(TransferFlags::CLOSING_DEBIT | TransferFlags::PENDING);
     let mut closing = Request::send(bank.client(US), &[empty, close]);
     assert_eq!(closing.answer_within(Duration::from_secs(1)), None);
     bank[THIRD].signal(0, Signal::CONT);
@@ -516,10 +495,7 @@ fn chain_over_groups(id: u128, ledger: u32, is_forward: bool) -> Vec<Transfer> {
     } else {
         (PAYEE, PAYER)
     };
-    let first = Transfer {
-        flags: TransferFlags::LINKED.0.into(),
-        ..transfer(id * 16, ledger, from, to)
-    };
+    let first = transfer(id * 16, ledger, from, to).with_flags(TransferFlags::LINKED);
     vec![first, transfer(id * 16 + 1, ledger + 1, from + 10, to + 10)]
 }
 

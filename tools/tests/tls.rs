@@ -15,7 +15,9 @@ use rustix::process::Signal;
 use crate::caller::Caller;
 use crate::cluster::{Builder, Cluster, caller_at};
 use crate::ports::free_address;
-use crate::processes::{CLUSTER, Ends, copy, create_accounts, create_transfers, transfers, until};
+use crate::processes::{
+    CLUSTER, Ends, copy, create_accounts, create_transfers, results_of, transfers, until, wrapped,
+};
 use crate::shell::{Shell, trouble};
 
 /// Makes the certificates of three nodes and of a client, an auditor and an operator.
@@ -55,7 +57,7 @@ fn the_benchmark_proves_a_run_of_random_ids_over_tls() {
     assert_eq!(report["passed"], true);
     assert_eq!(report["replication"]["tls"], true);
     let headline = report["headline"].as_str().expect("text");
-    assert!(headline.contains(", TLS, "), "{headline}");
+    assert_contains!(headline, ", TLS, ");
 }
 
 fn a_cluster_serves_over_tls_and_nobody_else(io: Io) {
@@ -66,15 +68,11 @@ fn a_cluster_serves_over_tls_and_nobody_else(io: Io) {
     let places = cluster.addresses();
     let ledger = LedgerClient::connect_with_tls(CLUSTER, &places, tls(base, "client-payments"));
     let ledger = ledger.expect("the nodes answer");
-    let created = ledger
-        .create_transfers(&transfers(1, 10))
-        .expect("room")
-        .wait();
-    assert_eq!(created.expect("they are carried out").len(), 10);
+    let created = results_of(ledger.create_transfers(&transfers(1, 10)));
+    assert_eq!(created.len(), 10);
     let auditor = LedgerClient::connect_with_tls(CLUSTER, &places, tls(base, "auditor-books"));
     let auditor = auditor.expect("the nodes answer");
-    let read = auditor.lookup_transfers(&[1, 2]).expect("room").wait();
-    assert_eq!(read.expect("auditors read").len(), 2);
+    assert_eq!(results_of(auditor.lookup_transfers(&[1, 2])).len(), 2);
     let moved = auditor
         .create_transfers(&transfers(11, 1))
         .expect("room")
@@ -83,8 +81,8 @@ fn a_cluster_serves_over_tls_and_nobody_else(io: Io) {
         matches!(moved, Err(LedgerClientError::NoNode(_))),
         "{moved:?}"
     );
-    let read = ledger.lookup_transfers(&[11]).expect("room").wait();
-    assert_eq!(read.expect("clients read").len(), 0, "nothing was moved");
+    let read = results_of(ledger.lookup_transfers(&[11]));
+    assert_eq!(read.len(), 0, "nothing was moved");
 
     let told = cluster
         .remote()
@@ -111,7 +109,7 @@ fn a_cluster_serves_over_tls_and_nobody_else(io: Io) {
     let (shell, start) = (cluster.local(), "start --data-dir node-1 --output json");
     shell.ends(start, 2, &["E4009"]);
     let (_, text) = shell.run(&format!("{start} --tls tls/node-2"));
-    assert!(text.contains("E4010") && text.contains("node/2"), "{text}");
+    assert_contains!(text, "E4010", "node/2");
 }
 
 #[test]
@@ -163,12 +161,9 @@ fn a_cluster_changes_over_to_tls_node_by_node_and_no_request_fails() {
     let tls = tls(base, "client-payments");
     let ledger = LedgerClient::connect_with_tls(CLUSTER, &cluster.addresses(), tls);
     let ids: Vec<u128> = (1..=id).collect();
-    let read = ledger
-        .expect("it answers")
-        .lookup_transfers(&ids)
-        .expect("room")
-        .wait();
-    assert_eq!(read.expect("clients read").len() as u128, id);
+    let ledger = ledger.expect("it answers");
+    let read = results_of(ledger.lookup_transfers(&ids));
+    assert_eq!(read.len() as u128, id);
 }
 
 #[test]
@@ -238,6 +233,13 @@ fn renewed_certificates_are_taken_up_and_bad_ones_are_told() {
     assert_eq!(told()["nodes"][0]["beside"]["tls"]["serial"], *serial);
 }
 
+/// Runs a script, whose `$0` is `quorate`, in a network namespace of its own.
+fn run_in_own_network(script: &str, folder: &Path) -> std::io::Result<std::process::Output> {
+    let mut command = wrapped(&["unshare", "-rn", "bash", "-c", script]);
+    command.env_remove("QUORATE_TIGERBEETLE");
+    command.current_dir(folder).output()
+}
+
 #[test]
 fn a_node_that_others_reach_without_certificates_starts_and_says_so() {
     let base = tempfile::tempdir().expect("a temporary folder");
@@ -247,29 +249,13 @@ fn a_node_that_others_reach_without_certificates_starts_and_says_so() {
         for _ in $(seq 600); do "$0" status --cluster 7 --addresses 127.0.0.1:4000 >status && break; sleep 0.1; done
         kill $!; wait"#;
     // The node runs in its own network namespace, so that nothing can actually reach it.
-    let mut command = std::process::Command::new("unshare");
-    command.args([
-        "--user",
-        "--map-root-user",
-        "--net",
-        "sh",
-        "-c",
-        script,
-        env!("CARGO_BIN_EXE_quorate"),
-    ]);
-    let output = command
-        .env_remove("QUORATE_TIGERBEETLE")
-        .current_dir(&base)
-        .output();
+    let output = run_in_own_network(script, base.path());
     if !base.path().join("status").exists() {
         return crate::skipping::skip("namespaces", format!("{output:?}"));
     }
     for file in ["log", "status"] {
         let said = std::fs::read_to_string(base.path().join(file)).expect("text");
-        assert!(
-            said.contains("0.0.0.0:4000 can read") && said.contains("quorate cert new"),
-            "{said}"
-        );
+        assert_contains!(said, "0.0.0.0:4000 can read", "quorate cert new");
     }
 }
 
@@ -288,12 +274,7 @@ fn a_gateway_on_all_addresses_asks_for_tls_except_from_its_own_user_on_the_loopb
         repeat held 192.0.2.1
         kill $!; wait"#;
     // The node runs in its own network namespace, so that nothing can actually reach it.
-    let mut command = std::process::Command::new("unshare");
-    command.args(["--user", "--map-root-user", "--net", "bash", "-c", script]);
-    let output = command
-        .arg(env!("CARGO_BIN_EXE_quorate"))
-        .current_dir(&base)
-        .output();
+    let output = run_in_own_network(script, base.path());
     let Ok(log) = std::fs::read_to_string(base.path().join("log")) else {
         return crate::skipping::skip("namespaces", format!("{output:?}"));
     };

@@ -1,12 +1,10 @@
 //! Tests `quorate bench world`: regions pay each other, one is disconnected, and the balances are
 //! verified.
 
-use std::process::Stdio;
-
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::processes::quorate;
+use crate::processes::{output_of, quorate};
 
 const SITES: &str = "name,iso2,lat,lon\nEast,EA,0,90\nWest,WE,0,-90\n<North>,NO,60,0\n";
 const ROUND_TRIPS: &str =
@@ -32,16 +30,17 @@ fn run(folder: &TempDir, regions: &str, more: &str) -> Value {
     let flags: Vec<&str> = flags.split(' ').collect();
     let mut bench = quorate(&flags);
     bench.current_dir(folder.path());
-    let output = bench
-        .env("QUORATE_RTT", folder.path())
-        .stdout(Stdio::piped())
-        .output();
-    let output = output.expect("the binary runs");
-    let text = String::from_utf8(output.stdout).expect("text");
-    let report: Value = serde_json::from_str(&text).expect("a document");
+    let output = output_of(bench.env("QUORATE_RTT", folder.path()));
+    let report: Value = serde_json::from_slice(&output.stdout).expect("a document");
     assert!(output.status.success(), "{report:#}");
     assert_eq!(report["faults"], Value::Array(Vec::new()));
     report
+}
+
+/// Runs the benchmark with one region, whose three replicas are at the three sites.
+fn run_in_one_country(more: &str) -> Value {
+    let folder = folder_of(&SITES.replace("WE", "EA").replace("NO", "EA"));
+    run(&folder, "--regions ea --replicas 3", more)
 }
 
 /// Returns the bytes carried by each link between two different clusters.
@@ -65,12 +64,7 @@ fn only_reports_leave_a_region_whose_customers_pay_at_home() {
 
 #[test]
 fn long_links_carry_at_most_a_third_of_the_transfers_bytes() {
-    let one_country = folder_of(&SITES.replace("WE", "EA").replace("NO", "EA"));
-    let report = run(
-        &one_country,
-        "--regions ea --replicas 3",
-        "--abroad 0 --rate 50000 --duration 2s",
-    );
+    let report = run_in_one_country("--abroad 0 --rate 50000 --duration 2s");
     let created = report["pairs"][0]["created"].as_u64().expect("a number");
     let carried = report["links"][0]["bytes"].as_u64().expect("a number");
     let for_two_followers = 2 * 128 * created;
@@ -91,12 +85,7 @@ fn a_lost_region_is_restored_and_the_books_agree() {
 
 #[test]
 fn each_site_goes_dark_in_turn_and_the_report_has_every_second() {
-    let one_country = folder_of(&SITES.replace("WE", "EA").replace("NO", "EA"));
-    let report = run(
-        &one_country,
-        "--regions ea --replicas 3",
-        "--abroad 0 --rate 40 --cut sites --duration 7s",
-    );
+    let report = run_in_one_country("--abroad 0 --rate 40 --cut sites --duration 7s");
     let outages = report["outages"].as_array().expect("a list");
     let mut dark = Vec::from_iter(outages.iter().filter_map(|outage| outage["what"].as_str()));
     dark.sort_unstable();
@@ -116,15 +105,14 @@ fn a_small_world_pays_and_proves_its_books() {
     assert!(!bytes_abroad(&report).contains(&0));
     assert_eq!(report["outages"][1]["paid"][0]["at_home"]["refused"], 0);
     let picture = std::fs::read_to_string(folder.path().join("world.svg")).expect("it was drawn");
-    for part in [
+    assert_contains!(
+        picture,
         "proven: ",
         "we cut off",
         "most deciders dead",
         "&lt;North&gt;",
         "<circle cx='850.0'",
-    ] {
-        assert!(picture.contains(part), "{part}");
-    }
+    );
     assert_eq!(report["sites"][2], "decisions: <North>");
     let pairs = report["pairs"].as_array().expect("a list");
     assert_eq!(pairs.len(), 4);
@@ -137,8 +125,8 @@ fn a_small_world_pays_and_proves_its_books() {
 fn without_files_the_world_has_built_in_cities_and_says_so() {
     let empty = tempfile::tempdir().expect("a temporary folder");
     let line = "bench --world --replicas 1 --duration 1s --abroad 50 --io threads --output json";
-    let mut command = crate::processes::quorate(&Vec::from_iter(line.split(' ')));
-    let output = crate::processes::output_of(command.current_dir(&empty).env_remove("QUORATE_RTT"));
+    let mut command = quorate(&Vec::from_iter(line.split(' ')));
+    let output = output_of(command.current_dir(&empty).env_remove("QUORATE_RTT"));
     assert!(output.status.success(), "{output:?}");
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("a document");
     assert_eq!(report["round_trips_modelled"], true);

@@ -67,7 +67,7 @@ fn back_up(base: &Path, cold: &str) -> u64 {
     until("the transfers can be restored", || {
         let report = json(&quorate(&format!("cold ls {cold} --output json")));
         let last = report["backup"]["periods"][0].get("last");
-        // The identity may reach the store after the first moment.
+        // The identity may reach the store after the first restore point.
         last.is_some_and(|last| nanoseconds(last) > paid)
             && base.join("cold").join(IDENTITY).exists()
     });
@@ -88,7 +88,7 @@ fn a_backup_is_listed_verified_and_replayed_and_a_wrong_one_is_refused() {
     let listed = text(&format!("cold ls {cold}"));
     let cluster = format!("backup of cluster {CLUSTER} ");
     for part in [&cluster, "can be restored: ", "estimate: "] {
-        assert!(listed.contains(part), "{listed}");
+        assert_contains!(listed, part);
     }
     let proved = quorate(&format!(
         "cold verify {cold} --replay --at {paid} --output json"
@@ -104,10 +104,7 @@ fn a_backup_is_listed_verified_and_replayed_and_a_wrong_one_is_refused() {
     let period = &backup["periods"][0];
     for (at, end) in [("2001-01-01", "first"), ("2200-01-01", "last")] {
         let message = refusal(&format!("cold verify {cold} --replay --at {at}"), "E6202");
-        assert!(
-            message.contains(period[end].as_str().expect("a time")),
-            "{message}"
-        );
+        assert_contains!(message, period[end].as_str().expect("a time"));
     }
     refusal(
         &format!("cold verify {cold} --replay --group 1"),
@@ -154,7 +151,7 @@ fn a_store_that_has_lost_all_its_moments_is_damaged() {
     }
 }
 
-/// Checks a store that has intact segments and no moment.
+/// Checks a store that has intact segments and no restore point.
 fn is_no_backup(cold: &str) {
     let verified = quorate(&format!("cold verify {cold} --output json"));
     assert!(verified.status.success(), "{verified:?}");

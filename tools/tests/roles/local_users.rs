@@ -1,4 +1,5 @@
-//! Tests the rule of local users at the gateway and at the proxy, and the proxy's name lookups.
+//! Tests the restriction to listed local users at the gateway and at the proxy, and the proxy's
+//! name lookups.
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -124,7 +125,7 @@ fn the_proxy_forwards_nothing_of_a_connection_that_was_closed_at_once() {
     assert_eq!(second.err(), Some(ErrorKind::WouldBlock));
     let log = BufReader::new(proxy.0.stderr.take().expect("a pipe"));
     let line = log.lines().next().expect("a line").expect("text");
-    assert!(line.contains("closed before its user was known"), "{line}");
+    assert_contains!(line, "closed before its user was known");
 }
 
 /// Returns a command that runs `quorate` with the file `hosts` as its only source of names.
