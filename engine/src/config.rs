@@ -275,7 +275,7 @@ pub enum ConfigError {
     /// The archive is enabled but snapshots are disabled. Only entries that a snapshot covers are
     /// archived.
     #[error(
-        "the history is enabled, but snapshot_after is 0: without snapshots the log is never truncated and nothing is sealed"
+        "archiving the log is enabled, but snapshot_after is 0: without snapshots the log is never truncated and nothing is sealed"
     )]
     HistoryWithoutImages,
     /// A node's highest core would listen beyond port 65535, or its base port is 0.

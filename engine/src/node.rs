@@ -321,7 +321,7 @@ fn tell_start(
     };
     say(format!(
         "settings: driver {:?}, log of a core at most {}, snapshot after {}, log kept for others {}, election timeout {} \
-         ms, history {history}",
+         ms, archived log {history}",
         options.io,
         options.log_bytes_max,
         options.image_after_bytes,

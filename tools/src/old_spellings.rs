@@ -19,7 +19,7 @@ const COMMANDS: [(&str, &str); 14] = [
     ("trace", "payments trace"),
     ("reconcile", "payments reconcile"),
     ("inspect", "debug inspect"),
-    ("history", "debug history"),
+    ("history", "debug log"),
     ("profile", "debug profile"),
 ];
 
@@ -28,7 +28,7 @@ const FLAGS: [(&str, &str, &str); 21] = [
     ("balance", "from", "since"),
     ("statement", "from", "since"),
     ("changes", "from", "first"),
-    ("history", "from", "index"),
+    ("log", "from", "index"),
     ("export", "from", "store"),
     ("restore", "from", "store"),
     ("import", "from", "source"),
@@ -164,7 +164,7 @@ trace 1 --region de=a:1 -> payments trace 1 --region de=a:1
 reconcile --map m -> payments reconcile --map m
 inspect --data d -> debug inspect --data-dir d
 inspect wal --data d -> debug inspect wal --data-dir d
-history --from 9 -> debug history --index 9
+history --from 9 -> debug log --index 9
 profile --slow-requests -> debug profile --slowest
 changes --from 9 -> changes --first 9
 export --from s --to d --follow --every 1s -> export --store s --out d --follow --interval 1s

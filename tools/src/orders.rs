@@ -190,7 +190,7 @@ impl<'a> Survey<'a> {
                 _ if !self.newest.removed.is_empty()
                     && self.sum(node, |core| core.lacks_history.into()) > 0 =>
                 {
-                    open.push(format!("node {node} is fetching history"))
+                    open.push(format!("node {node} is fetching the archived log"))
                 }
                 _ => {}
             }

@@ -229,7 +229,7 @@ fn payments_to_a_region_that_is_cut_off_hold_up_no_local_one() {
 
     let mut at_join = None;
     demo.enter("join us", |line| {
-        let abroad = number_before(line, "abroad");
+        let abroad = number_before(line, "remote");
         line.starts_with("us1")
             && !line.ends_with("cut off")
             && abroad > *at_join.get_or_insert(abroad)

@@ -114,7 +114,7 @@ fn what_is_over_expires_from_the_store_and_its_objects_go() {
 }
 
 /// Checks that `quorate status` shows the store's counters as text and JSON, and that
-/// `quorate debug history` shows the gap.
+/// `quorate debug log` shows the gap.
 fn told_by_the_tool(shell: &Shell) {
     let report = shell.document("status");
     let sum = |of: &dyn Fn(&Value) -> Option<u64>| -> u64 {

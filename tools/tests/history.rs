@@ -157,7 +157,7 @@ impl Run {
             ids.iter().all(|id| found.contains(id)),
             "{ids:?}, {found:?}"
         );
-        // `quorate debug history` also reads the log from its first entry.
+        // `quorate debug log` also reads the log from its first entry.
         let report = self.cluster.remote().document("history --count 5");
         assert_eq!(
             report["entries"].as_array().map(Vec::len),

@@ -473,7 +473,7 @@ fn a_restore_or_an_export_that_cannot_reach_the_newest_moment_is_no_success() {
     let newest = moments.find(|path| !path.to_string_lossy().contains('#'));
     fs::write(newest.unwrap(), "damage").unwrap();
     let restore = format!("{} --data-dir new", site.restore(1, &nodes));
-    let said = site.refused(&restore, &["E6209", "the newest moment", "damaged"]);
+    let said = site.refused(&restore, &["E6209", "the newest restore point", "damaged"]);
     assert!(!site.path("new").exists());
     let ls = format!("cold ls {}", site.from.replace("--from", "--cold"));
     for line in [ls, format!("export --to lake {}", site.from)] {

@@ -152,7 +152,7 @@ fn a_version_needs_its_cluster_its_number_and_two_signatures_of_its_present_text
     office.write(2, "2200-01-01T00:00:00Z", "");
     office.sign("risk");
     office.sign("safe");
-    office.expect("rules put r.toml", 0, "it waits for its moment");
+    office.expect("rules put r.toml", 0, "it waits for its start time");
     assert_eq!(office.json("rules show")["in_force"], 1);
     let key = office.local("rules key risk.key").1;
     assert!(
@@ -178,7 +178,7 @@ fn a_new_approver_proves_their_key_and_a_waiting_version_hides_no_change() {
     office.sign("safe");
     office.expect("rules put r.toml", 1, "missing for new");
     office.sign("new");
-    office.expect("rules put r.toml", 0, "it waits for its moment");
+    office.expect("rules put r.toml", 0, "it waits for its start time");
     office.write(3, PAST, "");
     let told = office.expect("rules check r.toml", 0, "removed  rule \"frozen accounts\"");
     for words in [

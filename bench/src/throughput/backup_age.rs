@@ -43,7 +43,7 @@ impl fmt::Display for BackupAge {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} moments in {}; age {:.1} s in the median, {:.1} s at most",
+            "{} restore points in {}; age {:.1} s in the median, {:.1} s at most",
             self.moments, self.store, self.age_p50_s, self.age_max_s
         )
     }

@@ -61,7 +61,7 @@ impl Moment {
     /// Returns the content of the moment's object.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let archive = rkyv::to_bytes::<Failure>(self).expect("a moment is far below 2 GiB");
+        let archive = rkyv::to_bytes::<Failure>(self).expect("a restore point is far below 2 GiB");
         [&MAGIC[..], &archive].concat()
     }
 
@@ -96,7 +96,7 @@ impl StoredMoment {
         let content = store.get(&name).await?;
         match Moment::access(&content) {
             Some(moment) if moment.time == time => Ok(Self(content)),
-            _ => Err(ObjectError::damaged(&name, "it is not this moment")),
+            _ => Err(ObjectError::damaged(&name, "it is not this restore point")),
         }
     }
 

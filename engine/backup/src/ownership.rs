@@ -41,12 +41,12 @@ pub enum ClaimError {
     },
     /// The store belongs to another cluster that has the same number.
     #[error(
-        "the store has the history of another cluster {0}, which was formatted or restored separately; {NEW_PREFIX}"
+        "the store has the backup of another cluster {0}, which was formatted or restored separately; {NEW_PREFIX}"
     )]
     OtherHistory(u64),
     /// The store has an identity, and the node cannot compare it yet.
     #[error(
-        "the store has a history at level 6, and this node does not know yet whether it is its own; if that lasts, {NEW_PREFIX}"
+        "the store has a backup at level 6, and this node does not know yet whether it is its own; if that lasts, {NEW_PREFIX}"
     )]
     OriginUnknown,
     /// The store that the node knows from this address is no longer there.

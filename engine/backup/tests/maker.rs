@@ -367,7 +367,7 @@ fn the_stored_log_of_another_history_completes_no_moment() {
     copy.start_maker();
     copy.pass(3, &[0]);
     let obstacle = copy.report().obstacle().unwrap().to_string();
-    assert!(obstacle.contains("another history"), "{obstacle}");
+    assert!(obstacle.contains("another timeline"), "{obstacle}");
     assert_eq!(copy.moments().len(), moments);
 }
 
@@ -404,7 +404,7 @@ fn a_group_that_loses_entries_while_the_maker_runs_completes_no_moment() {
     assert!(cluster.age() > 6 * SECOND && !cluster.report().is_inherited());
     let obstacle = cluster.report().obstacle().unwrap().to_string();
     assert!(
-        obstacle.contains("another history of group 1"),
+        obstacle.contains("another timeline of group 1"),
         "{obstacle}"
     );
 }

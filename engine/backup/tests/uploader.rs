@@ -251,7 +251,7 @@ fn another_clusters_store_is_refused_before_any_write_even_if_an_earlier_version
             .uploader
             .refusal()
             .unwrap()
-            .contains("another history of group 0")
+            .contains("another timeline of group 0")
     );
     other.uploader.order(0, Order::Accept(9));
     assert_eq!(other.uploader.refusal(), None);

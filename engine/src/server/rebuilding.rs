@@ -205,7 +205,7 @@ impl Rebuilding {
         match self.origin {
             Some(origin) if origin.cluster == cluster => Ok((cluster, origin.time)),
             _ if cluster == own && !is_other => Ok((cluster, u64::MAX)),
-            _ => Err(format!("it has another history, of cluster {cluster}").into()),
+            _ => Err(format!("it has another timeline, of cluster {cluster}").into()),
         }
     }
 }

@@ -172,7 +172,7 @@ impl Moments {
             if told.replace(report.thinning_error.clone()) != report.thinning_error
                 && let Some(error) = &report.thinning_error
             {
-                log::warn!(target: TARGET, "old moments were not removed from the store: {error}");
+                log::warn!(target: TARGET, "old restore points were not removed from the store: {error}");
             }
         };
         let mut maker = pin!(make_moments(

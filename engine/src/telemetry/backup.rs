@@ -221,7 +221,7 @@ impl Known {
         let (waits_for, cause) = self.cause.as_ref().unwrap_or(&usual);
         let text = match self.newest {
             Some(_) => format!("the backup lacks the last {} s: {cause}", age / SECOND),
-            None => format!("no moment of the backup is known: {cause}"),
+            None => format!("no restore point of the backup is known: {cause}"),
         };
         let what_to_do = match waits_for.as_str() {
             LEVEL => "run `quorate cluster upgrade` when all nodes have this version",
@@ -271,7 +271,7 @@ mod tests {
         );
         assert_eq!(
             trouble(20)["text"],
-            "no moment of the backup is known: group 3 does not answer"
+            "no restore point of the backup is known: group 3 does not answer"
         );
         age.hindered(&Obstacle::Level(0));
         assert_eq!(trouble(600)["is_failure"], false);

@@ -47,9 +47,13 @@ impl fmt::Display for Backup {
             seconds => lasting(seconds),
         };
         match (self.newest_ns, &self.cause) {
-            (Some(newest), _) => write!(f, "{age} behind, newest moment {}", timestamp(newest)),
-            (None, Some(cause)) => write!(f, "no moment yet: {cause}"),
-            (None, None) => f.write_str("no moment yet"),
+            (Some(newest), _) => write!(
+                f,
+                "{age} behind, newest restore point {}",
+                timestamp(newest)
+            ),
+            (None, Some(cause)) => write!(f, "no restore point yet: {cause}"),
+            (None, None) => f.write_str("no restore point yet"),
         }
     }
 }

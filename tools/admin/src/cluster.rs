@@ -522,7 +522,7 @@ mod tests {
         let address = "127.0.0.1:4000".to_owned();
         let told = render(&judge(&[(address, Ok(vec![first, again, other]))]), false);
         for said in [
-            "history: 7 sealed segments here with 900 bytes, 300 of them only here; 40 entries stored",
+            "archived log: 7 sealed segments here with 900 bytes, 300 of them only here; 40 entries stored",
             "store: 600 bytes stored, 0 downloaded; 0 requests, 2 repeated, 0 jobs failed",
             "cache 5 hits, 0 misses; 0 bytes prefetched, 9 of them unused",
             "last error, at second 1700000000: the store cannot be reached",

@@ -471,7 +471,7 @@ fn durability(options: &Options, is_abroad: bool) -> Result<Option<Durability>, 
     match (options.copies.get(), options.copy_on.get()) {
         (0, 0) => Ok(None),
         _ if is_abroad => {
-            Err(IMPOSSIBLE.because("a payment abroad takes neither copies nor copy_on"))
+            Err(IMPOSSIBLE.because("a payment to another region takes neither copies nor copy_on"))
         }
         (copies, 0) => Ok(Some(Durability::Copies(copies))),
         (0, node) => Ok(Some(Durability::CopyOn(node))),

@@ -287,8 +287,8 @@ impl Schemas {
             "used": digits("The customer's sum, including its open pending transfers. It is absent if the client may not read all ledgers of the total."),
             "most": digits("The limit."),
             "left": digits("What the customer may still use. It is absent with `used`."),
-            "since": digits("The first moment whose transfers are in the sum."),
-            "until": digits("The next moment at which transfers leave the sum."),
+            "since": digits("The first instant whose transfers are in the sum."),
+            "until": digits("The next time at which transfers leave the sum."),
         });
         let required = ["rule", "per", "customer", "most", "since", "until"];
         self.named("TotalUsage", object(properties, &required))

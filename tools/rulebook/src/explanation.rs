@@ -137,7 +137,7 @@ pub(crate) fn cause(cause: Cause, rule: Option<&Rule>, facts: &Facts, time: u64)
             "its {} was higher than that of the pending transfer, which the total has counted",
             field.name()
         ),
-        (Cause::HeldAbroad, _) => "it must wait for its release, and its chain would have paid another region at once; send it alone, and link its post with the payment abroad".to_owned(),
+        (Cause::HeldAbroad, _) => "it must wait for its release, and its chain would have paid another region at once; send it alone, and link its post with the payment to that region".to_owned(),
         (Cause::NoRight(right, 0), _) => format!("the client may not {} all ledgers", words::action(right)),
         (Cause::NotPending, _) => "it was not pending".to_owned(),
         (Cause::NotReleaser, _) => "this client may not release the pending transfer".to_owned(),

@@ -39,7 +39,7 @@ entries! {
         explanation: "In the handshake both ends send a digest of everything on which replicas must agree: members, cores, \
             groups, limits, and the version of the rules for applying entries. The digests differ, so the nodes would assign \
             groups to different cores or apply an entry differently. The connection is closed before any other message." }
-    NO_HISTORY { code: "E4008", title: "the group's history cannot be read", exit: Failed,
+    NO_HISTORY { code: "E4008", title: "the group's log cannot be read", exit: Failed,
         fix: ["quorate status  shows whether the nodes answer; then try again, with more --timeout",
               "quorate backup verify --cold <address>  checks what is stored"],
         explanation: "Old entries are read from a node's log, from its sealed segments, or from the object store. If one \

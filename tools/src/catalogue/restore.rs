@@ -11,9 +11,9 @@ entries! {
             may be incomplete or at different times, so the folder can be neither started nor formatted." }
     TIME_NOT_RESTORED { code: "E6202", title: "the backup cannot restore this time", exit: Failed,
         fix: ["quorate backup ls --cold <address>  lists the times that can be restored"],
-        explanation: "A time can be restored if the store has a moment at or after it, and for every group a state before \
-            it and the log in between. The time is older than the retention, is newer than the last moment, or lies in a \
-            gap. A cluster stores moments only from level 5 on, which quorate cluster upgrade turns on." }
+        explanation: "A time can be restored if the store has a restore point at or after it, and for every group a snapshot before \
+            it and the log in between. The time is older than the retention, is newer than the last restore point, or lies in a \
+            gap. A cluster stores restore points only from level 5 on, which quorate cluster upgrade turns on." }
     SAME_CLUSTER { code: "E6203", title: "a restored cluster needs a new number", exit: Usage,
         fix: ["give --cluster a number that no cluster has had; certificates and clients then need that number"],
         explanation: "The restored cluster lacks the last writes of the old one, and nodes of the old one may still run. The \
@@ -40,7 +40,7 @@ entries! {
     REPLAY_DIFFERS { code: "E6208", title: "the replayed log does not give the state that the cluster had", exit: Unhealthy,
         fix: ["restore into an empty folder with the version of Quorate that the cluster ran",
               "quorate backup verify --cold <address> --replay  checks the backup; an earlier --at may work"],
-        explanation: "Each moment records the digest of every group, and the restore compares its own result with it. The \
+        explanation: "Each restore point records the digest of every group, and the restore compares its own result with it. The \
             folder may have followed another cluster with the same number, or a node or this machine has computed wrongly. \
             The folder cannot be started." }
     NEWEST_LOST { code: "E6209", title: "the backup does not reach its newest time", exit: Failed,
@@ -50,7 +50,7 @@ entries! {
             without --at would lose those transfers unnoticed, so it is refused. Naming the earlier time accepts the loss." }
     STORE_BEHIND { code: "E6210", title: "the store is older than the standby", exit: Failed,
         fix: ["name a newer copy of the store with --store, or choose one of the two times with --at"],
-        explanation: "The standby has applied moments that this store lacks, so the store is an older copy or has lost \
+        explanation: "The standby has applied restore points that this store lacks, so the store is an older copy or has lost \
             objects. The standby may have the only copy of the later transfers. It keeps them, unless --at names an earlier \
             time. All nodes must take over at the same time." }
     OLD_HISTORY_LOST { code: "E6211", title: "the backup lacks old transfers", exit: Unhealthy,

@@ -65,7 +65,7 @@ pub(crate) enum Action {
     /// List the segments and states, the times that can be restored, and an estimate of how long a
     /// restore takes
     Ls(StoreFlags),
-    /// Read every segment, state, moment and file of old history, and check it against its checksums and its name
+    /// Read every segment, snapshot, restore point and file of old history, and check it against its checksums and its name
     Verify {
         #[command(flatten)]
         store: StoreFlags,

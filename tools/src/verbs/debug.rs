@@ -13,7 +13,7 @@ const EXAMPLES: &str = "\
 Examples:
   quorate debug bundle --config node.toml
   quorate debug inspect --data-dir /var/lib/quorate
-  quorate debug history --addresses 127.0.0.1:4000 --group 3 --index 120000
+  quorate debug log --addresses 127.0.0.1:4000 --group 3 --index 120000
   quorate debug profile --config node.toml";
 
 /// Flags of `quorate debug`.
@@ -31,7 +31,7 @@ enum Action {
     /// Examine the data folder of a stopped node
     Inspect(inspect::Arguments),
     /// Read the log entries of a group, including archived ones
-    History(history::Arguments),
+    Log(history::Arguments),
     /// Take a flame graph or the slowest requests from a running node
     Profile(profile::Arguments),
 }
@@ -40,7 +40,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> Result<Answer, Failu
     match &arguments.action {
         Action::Bundle(arguments) => bundle::run(arguments, output),
         Action::Inspect(arguments) => inspect::run(arguments, output),
-        Action::History(arguments) => history::run(arguments, output),
+        Action::Log(arguments) => history::run(arguments, output),
         Action::Profile(arguments) => profile::run(arguments, output),
     }
 }

@@ -177,7 +177,7 @@ fn state(demo: &Demo) -> String {
         let mut line = format!("{} {} payments", String::from_iter(nodes), at_home.made);
         if demo.regions().len() > 1 {
             line += &format!(
-                " at home, {} abroad, {} refused",
+                " locally, {} remote, {} refused",
                 abroad.made, abroad.refused
             );
         }

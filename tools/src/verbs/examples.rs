@@ -157,7 +157,7 @@ quorate import --source 10.0.0.1:3000,10.0.0.2:3000,10.0.0.3:3000 --from-cluster
 quorate start --data-dir /var/lib/quorate --cold 's3://ledger/eu?region=eu-central-1'
 
 # Read a hundred entries of group 0, however old they are.
-quorate debug history --cluster 7 --addresses 10.0.0.1:4000,10.0.0.2:4000,10.0.0.3:4000 --index 120000
+quorate debug log --cluster 7 --addresses 10.0.0.1:4000,10.0.0.2:4000,10.0.0.3:4000 --index 120000
 
 # Check that everything stored is there and intact.
 quorate backup verify --cold 's3://ledger/eu?region=eu-central-1'

@@ -263,7 +263,7 @@ impl Backup {
             return Ok(());
         }
         let cause = format!(
-            "the export began with the backup of cluster {own}, and the store now has another history, of cluster {cluster}"
+            "the export began with the backup of cluster {own}, and the store now has another timeline, of cluster {cluster}"
         );
         let fix = vec!["put the store back, or export the new one into an empty folder".to_owned()];
         Err(Failure::new(&disk::READER_AHEAD, cause, "--store").with_fix(fix))

@@ -1,4 +1,4 @@
-//! `quorate debug history` prints the log entries of a group from any index on, whether they are in the
+//! `quorate debug log` prints the log entries of a group from any index on, whether they are in the
 //! nodes' logs, in sealed segments or in the object store.
 
 use std::time::Duration;
@@ -17,13 +17,13 @@ use crate::quantity::parse_positive_duration;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate debug history --cluster 7 --addresses 10.0.0.1:4000,10.0.0.2:4000,10.0.0.3:4000 --group 0
-  quorate debug history --cluster 1 --addresses 127.0.0.1:4000 --group 3 --index 120000 --count 50 --output json
+  quorate debug log --cluster 7 --addresses 10.0.0.1:4000,10.0.0.2:4000,10.0.0.3:4000 --group 0
+  quorate debug log --cluster 1 --addresses 127.0.0.1:4000 --group 3 --index 120000 --count 50 --output json
 
 Entries that no longer exist are shown as gaps. A node archives old entries only if it was \
 started with --keep-history or --cold.";
 
-/// Flags of `quorate debug history`.
+/// Flags of `quorate debug log`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {

@@ -186,7 +186,11 @@ fn render(plan: &Plan) -> String {
         )
     };
     if let Some(planned) = &plan.abroad {
-        _ = writeln!(text, "\npayments abroad will take {}", abroad(planned));
+        _ = writeln!(
+            text,
+            "\npayments to other regions will take {}",
+            abroad(planned)
+        );
         text.extend(
             plan.abroad_now
                 .as_ref()

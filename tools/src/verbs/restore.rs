@@ -50,7 +50,7 @@ pub(crate) struct Arguments {
     store: Option<String>,
 
     /// Time to restore, such as 2026-12-20T02:00:00Z or "10m ago"; a day or a minute means its end
-    /// [default: the newest moment]
+    /// [default: the newest restore point]
     #[arg(long, value_name = "TIME", value_parser = parse_moment, conflicts_with = "follow")]
     at: Option<Typed>,
 
@@ -90,7 +90,7 @@ pub(crate) struct Arguments {
     #[arg(long, requires = "in_place")]
     accept_loss: bool,
 
-    /// Keep applying new moments, and leave the folder unfinished until --take-over
+    /// Keep applying new restore points, and leave the folder unfinished until --take-over
     #[arg(long, help_heading = "Standby")]
     follow: bool,
 
@@ -368,7 +368,7 @@ fn choice(error: &RestoreFailure) -> Option<(&'static Entry, Vec<String>)> {
                 vec!["name the store that this folder has followed with --store".to_owned()];
             let saved = saved_at.iter();
             fix.extend(saved.map(|time| at("or take over with the standby's own state", time)));
-            fix.push("to restore the other history, choose an empty folder".to_owned());
+            fix.push("to restore the other timeline, choose an empty folder".to_owned());
             (&entries::OTHER_RESTORE, fix)
         }
         RestoreFailure::OldHistoryLost { cause, nearest, .. } => {

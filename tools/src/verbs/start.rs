@@ -168,7 +168,7 @@ pub(crate) struct Arguments {
     #[arg(long, requires = "cold", value_name = "CLASS", default_value = "keep", value_parser = stay)]
     pub(crate) cold_retention: Retention,
 
-    /// Interval at which the backup gets a new moment while the ledger changes. A disaster loses
+    /// Interval at which the backup gets a new restore point while the ledger changes. A disaster loses
     /// about this much, plus the time of an upload [default: 2s, and 10s under a light load that goes
     /// on]
     #[arg(long, requires = "cold", value_name = "TIME", value_parser = cold_every)]
@@ -184,7 +184,7 @@ pub(crate) struct Arguments {
     #[arg(long, requires = "cold", value_name = "STORE")]
     pub(crate) cold_previous: Option<String>,
 
-    /// Memory for caching segments from the object store, for clients that read the history
+    /// Memory for caching segments from the object store, for clients that read the archived log
     #[arg(long, requires = "cold", value_name = "SIZE", default_value = "256MiB")]
     pub(crate) cold_cache: ByteSize,
 

@@ -160,7 +160,7 @@ fn is_no_backup(cold: &str) {
     assert!(verified.status.success(), "{verified:?}");
     assert_eq!(json(&verified)["backup"]["restorable"], false);
     assert!(text(&format!("cold ls {cold}")).contains("NOT A BACKUP"));
-    refusal(&format!("cold verify {cold} --replay"), "no moment");
+    refusal(&format!("cold verify {cold} --replay"), "no restore point");
 }
 
 #[test]

@@ -34,7 +34,7 @@ cert revoke: none
 cluster members: --dry-run
 cluster upgrade: --dry-run
 config: check
-debug history: --count=1
+debug log: --count=1
 doctor: --data-dir=none --duration=1ms
 format: --data-dir=new --cluster=5 --node=1 --nodes=1=127.0.0.1:1 --segment=4MiB
 keys check: --keys=file:file

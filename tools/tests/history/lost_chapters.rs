@@ -47,7 +47,7 @@ fn with_evicted_history() -> Cluster {
     until("a moment follows a new state", || {
         pay(1);
         let listed = cluster.local().run(&format!("cold ls --cold {STORE}")).1;
-        listed.contains("state at") && listed.contains("MiB of states")
+        listed.contains("snapshot at") && listed.contains("MiB of snapshots")
     });
     cluster.kill(0);
     cluster

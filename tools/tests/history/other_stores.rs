@@ -45,7 +45,7 @@ fn an_empty_store_gets_a_whole_backup_and_then_takes_nothing_from_another_histor
     create_accounts(&mut cluster.client(2));
     until("the store is refused", || {
         let troubles = cluster.status(0)["troubles"].to_string();
-        troubles.contains("the history of another cluster 5")
+        troubles.contains("the backup of another cluster 5")
             && troubles.contains("new, empty prefix")
     });
     assert_eq!(files_below(&new), before);

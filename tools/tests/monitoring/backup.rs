@@ -34,8 +34,8 @@ fn the_age_is_small_until_the_store_fails_and_then_a_trouble() {
         status["backup"].clone()
     };
     catches_up(&mut backup);
-    assert!(status(&cluster, "text").contains("s behind, newest moment 20"));
-    node.shows("/", &["Backup", "s behind, newest moment 20"]);
+    assert!(status(&cluster, "text").contains("s behind, newest restore point 20"));
+    node.shows("/", &["Backup", "s behind, newest restore point 20"]);
     node.shows(
         "/metrics",
         &[
@@ -84,7 +84,7 @@ fn every_node_knows_the_age_also_after_the_leader_has_changed() {
                 pay(&mut client, batches.next().expect("endless"));
                 backup(*address)
             });
-            node.shows("/", &["s behind, newest moment 20"]);
+            node.shows("/", &["s behind, newest restore point 20"]);
         }
         until("the maker is found and ended", || {
             let maker = nodes

@@ -73,7 +73,7 @@ impl fmt::Display for DarkReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "second   home p50   home max  abroad p50  abroad max  refused  (ms)"
+            "second  local p50  local max  remote p50  remote max  refused  (ms)"
         )?;
         for Second {
             from_s,

@@ -313,7 +313,7 @@ impl fmt::Display for WorldReport {
                         late,
                         refused,
                     },
-                ) in [("at home", paid.at_home), ("abroad", paid.abroad)]
+                ) in [("local", paid.at_home), ("remote", paid.abroad)]
                 {
                     writeln!(
                         f,

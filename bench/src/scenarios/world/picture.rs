@@ -258,11 +258,11 @@ impl Page {
         self.y += 24.0;
         for Cluster { name, timeline, .. } in report.regions() {
             self.strip(
-                &format!("{name} at home"),
+                &format!("{name} local"),
                 timeline.iter().map(|paid| paid.at_home),
             );
             self.strip(
-                &format!("{name} abroad"),
+                &format!("{name} remote"),
                 timeline.iter().map(|paid| paid.abroad),
             );
             self.y += 6.0;

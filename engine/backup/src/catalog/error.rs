@@ -10,10 +10,10 @@ pub enum RouteError {
     #[error("the store is empty")]
     Empty,
     /// The store has log but no moment, like every store of a cluster below level 5.
-    #[error("the store has segments of the log but no moment, so it is not a backup")]
+    #[error("the store has segments of the log but no restore point, so it is not a backup")]
     NoMoments,
     /// The store has moments, but none has a base and an unbroken log for every group.
-    #[error("the store lacks the states or the log of all its moments")]
+    #[error("the store lacks the snapshots or the log of all its restore points")]
     Incomplete,
     /// The time is before all that are kept.
     #[error("{} is not kept; the oldest time that can be restored is {}", utc(*.at), utc(*.nearest))]
@@ -62,7 +62,7 @@ pub enum RouteError {
     },
     /// The newest time was asked for, and only an earlier one can be restored.
     #[error(
-        "the newest moment, {}, cannot be restored: {}; {}",
+        "the newest restore point, {}, cannot be restored: {}; {}",
         utc(*.newest),
         .cause.as_ref().map_or("the store lacks its states or its log".to_owned(), ObjectError::to_string),
         offer(Some(*.nearest))
@@ -77,7 +77,7 @@ pub enum RouteError {
     },
     /// The newest time was asked for, and the log goes on long after the newest moment.
     #[error(
-        "the stored log goes on until {}, but its moments are lost or were never stored; {}",
+        "the stored log goes on until {}, but its restore points are lost or were never stored; {}",
         utc(*.marked), offer(Some(*.nearest))
     )]
     MomentsMissing {

@@ -113,7 +113,7 @@ async fn publish(
         finish(None);
         let index = draft.moment.marks[group].index;
         return Err(Obstacle::Store(format!(
-            "it has another history of group {group}, whose entry {index} is not this cluster's; {NEW_PREFIX}"
+            "it has another timeline of group {group}, whose entry {index} is not this cluster's; {NEW_PREFIX}"
         )));
     }
     leaps.pass(store, time, draft.marked_at).await?;

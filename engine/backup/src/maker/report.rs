@@ -22,7 +22,7 @@ pub enum Obstacle {
     #[error("the leader of group {0} has not stored a snapshot yet")]
     State(u64),
     /// A group's time is not after that of the last moment.
-    #[error("the time of group {0} is behind that of the last moment")]
+    #[error("the time of group {0} is behind that of the last restore point")]
     Time(u64),
 }
 

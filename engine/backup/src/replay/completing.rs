@@ -81,7 +81,7 @@ impl<M: Machine> Replay<M> {
                 }
                 (_, Trust::Chapters) => {
                     trust = Trust::Nothing;
-                    let cause = "it or a later chapter belongs to another history";
+                    let cause = "it or a later chapter belongs to another timeline";
                     let cause = ObjectError::damaged(&name::history_block(group, 0, 0, 0), cause);
                     vec![(0..self.chapters.listed().0, cause)]
                 }

@@ -69,13 +69,13 @@ pub(super) fn explain(group: u64, mismatch: Mismatch) -> String {
         Mismatch::Unreadable(index) => {
             return format!(
                 "entry {index} of group {group} cannot be read from the store, so it may belong to \
-                 another history; give this node the keys of the store, or {NEW_PREFIX}"
+                 another timeline; give this node the keys of the store, or {NEW_PREFIX}"
             );
         }
         _ => "its log is not this cluster's".to_owned(),
     };
     format!(
-        "the store has another history of group {group}: {found}. This cluster was copied, put back \
+        "the store has another timeline of group {group}: {found}. This cluster was copied, put back \
          from a copy, formatted again or has accepted a loss; {NEW_PREFIX}"
     )
 }

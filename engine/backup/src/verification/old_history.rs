@@ -266,7 +266,7 @@ impl Verification<'_> {
         {
             self.add(ObjectError::damaged(
                 &name,
-                "it belongs to another place or history",
+                "it belongs to another position or timeline",
             ));
         }
         Ok(())

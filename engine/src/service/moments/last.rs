@@ -71,7 +71,9 @@ impl LastMoment {
         };
         let lack = match self.age.newest().map(|time| Date(time / 1_000_000_000)) {
             Some(date) => format!("the backup may lack the transfers since {date}"),
-            None => "no moment of the backup is known, so it may lack all transfers".to_owned(),
+            None => {
+                "no restore point of the backup is known, so it may lack all transfers".to_owned()
+            }
         };
         log::warn!(target: TARGET,
             "{lack}: {cause}. Keep the nodes' data folders until the cluster runs and `quorate status` shows a small age of the backup"

@@ -102,7 +102,7 @@ fn history_lines(node: &Node) -> Vec<String> {
     }
     if sealed.files > 0 || sealed.stored_entries > 0 {
         lines.push(format!(
-            "history: {} sealed segments here with {} bytes, {} of them only here; {} entries stored",
+            "archived log: {} sealed segments here with {} bytes, {} of them only here; {} entries stored",
             sealed.files, sealed.bytes, sealed.local_only_bytes, sealed.stored_entries
         ));
     }

@@ -232,8 +232,9 @@ fn of_copied_store(answers: &[Answered]) -> Option<Finding> {
     let page = pages.find(|page| {
         (page.beside.as_ref()).is_some_and(|it| it["backup"]["lacks_moment"] == true)
     })?;
-    let text = "its object store lacks the newest moments, so it is a copy of the leader's store"
-        .to_owned();
+    let text =
+        "its object store lacks the newest restore points, so it is a copy of the leader's store"
+            .to_owned();
     Some(Finding::failure(
         Some(page.node),
         kinds::STORES_DIFFER,

@@ -324,7 +324,7 @@ impl<'a> Reader<'a> {
         let nanos =
             nanos.filter(|nanos| (0..=ledger::limits::COMMAND_TIME_MAX.into()).contains(nanos));
         let expected =
-            "a moment from 1970 on with its offset from UTC, such as 2027-04-01T00:00:00+05:30";
+            "a time from 1970 on with its offset from UTC, such as 2027-04-01T00:00:00+05:30";
         Ok(nanos.ok_or_else(|| self.wrong(value, "from", expected))? as u64)
     }
 }

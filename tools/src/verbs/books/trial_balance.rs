@@ -22,7 +22,7 @@ Examples:
   quorate trial-balance --addresses 127.0.0.1:4000
   quorate trial-balance --ledger 978 --by code --at 2026-06-30 --time-zone Europe/Berlin --output csv
 
-All balances are those of one moment, even while payments go on. Accounts without a balance are \
+All balances are those of one instant, even while payments go on. Accounts without a balance are \
 left out. The exit code is 3 if the totals of a ledger differ.";
 
 /// The number of accounts that one request asks for.

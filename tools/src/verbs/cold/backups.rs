@@ -30,7 +30,7 @@ const STATE_RATE: u64 = 100 << 20;
 const LOG_RATE: u64 = 10 << 20;
 
 /// The remedy for a moment, a state or a block that cannot be read.
-const BRING_BACK: &str = "bring the object back from another copy of the store: until then a restore uses a later moment or an older state, and only the listed times can be restored";
+const BRING_BACK: &str = "bring the object back from another copy of the store: until then a restore uses a later restore point or an older snapshot, and only the listed times can be restored";
 
 /// The remedies for a chapter and for a file of a volume.
 const BRING_CHAPTER_BACK: &str = "a running cluster stores it again from a node's disk or from the log, and a restore uses that log too; otherwise bring the object back from another copy of the store";
@@ -298,7 +298,7 @@ impl Backup {
             let StateLine {
                 group, index, time, ..
             } = state;
-            format!("  group {group:<6} state at {index:<12} {time}")
+            format!("  group {group:<6} snapshot at {index:<12} {time}")
         });
         let mut lines = Vec::from_iter(states);
         let damage = |one: &Damage| {
@@ -319,7 +319,10 @@ impl Backup {
             .as_ref()
             .filter(|done| done.moments + done.states > 0)
         {
-            let (moments, states) = (count(done.moments, "moment"), count(done.states, "state"));
+            let (moments, states) = (
+                count(done.moments, "restore point"),
+                count(done.states, "snapshot"),
+            );
             lines.push(format!(
                 "verified {moments}, {states} and {}",
                 count(done.blocks, "block")
@@ -338,7 +341,7 @@ impl Backup {
         lines.extend(self.periods.iter().map(period));
         lines.extend(self.estimate.iter().map(|estimate| {
             format!(
-                "estimate: restoring the newest time takes about {} on one core, assuming {}/s for {} of states and {}/s for {} of log",
+                "estimate: restoring the newest time takes about {} on one core, assuming {}/s for {} of snapshots and {}/s for {} of log",
                 lasting(estimate.seconds),
                 display_size(STATE_RATE),
                 display_size(estimate.state_bytes),
@@ -376,7 +379,7 @@ impl OldHistory {
             "checksums" => {
                 "without keys, files that changed places or were given up cannot be told"
             }
-            _ => "each was read, and compared with its place in the history",
+            _ => "each was read, and compared with its position in the history",
         };
         let given_up = match self.chapters_given_up {
             0 => String::new(),

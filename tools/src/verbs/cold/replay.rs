@@ -110,7 +110,7 @@ impl Replayed {
     pub(super) fn line(&self) -> String {
         let entries: u64 = self.groups.iter().map(|group| group.entries).sum();
         format!(
-            "replayed {} with {entries} log entries up to the moment {}: every digest is the cluster's; measured: {} on one core",
+            "replayed {} with {entries} log entries up to the restore point {}: every digest is the cluster's; measured: {} on one core",
             count(self.groups.len() as u64, "group"),
             self.moment,
             display_nanos(self.nanoseconds),

@@ -44,7 +44,7 @@ pub(super) fn notes(history: &History, groups: u64, is_ahead: bool) -> Vec<Strin
     if history.expired > 0 {
         let count = history.expired;
         notes.push(format!(
-            "pending transfers that expired are voided at the same moment, by transfers of their own: {count}"
+            "pending transfers that expired are voided at the time of their expiry, by transfers of their own: {count}"
         ));
     }
     if open > 0 && is_ahead {

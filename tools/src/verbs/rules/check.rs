@@ -254,7 +254,7 @@ impl Review {
         text += &listed(&self.differences);
         if let Some(waiting) = self.waiting.filter(|_| !self.is_known) {
             text += &format!(
-                "\nIt replaces version {waiting}, which waits for its moment and will then never come into force.\n"
+                "\nIt replaces version {waiting}, which waits for its start time and will then never come into force.\n"
             );
             text.extend(
                 (!self.differences_from_waiting.is_empty())

@@ -247,7 +247,7 @@ fn render(report: &Report) -> String {
     let state = if report.is_in_force {
         "it is in force"
     } else {
-        "it waits for its moment"
+        "it waits for its start time"
     };
     let approvers = match report.review.is_known {
         true => String::new(),

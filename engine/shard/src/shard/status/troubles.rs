@@ -29,7 +29,7 @@ const AWAIT_CLOCKS: &str = "check the nodes' clocks with timedatectl, and set th
 const LARGER_LIMITS: &str = "raise the limit while the cluster runs: quorate cluster limits --accounts-max, --transfers-max or --pendings-max";
 const KEEP_PEERS: &str = "start all nodes of the cluster: they restore what is missing. If they all run and the group still has no leader, \
     `quorate status` names the node to start with --accept-loss";
-const CHOOSE_HISTORY: &str = "to keep the group's history, stop this node, move its folder aside, and replace its disk. To keep this replica's history, \
+const CHOOSE_HISTORY: &str = "to keep the group's timeline, stop this node, move its folder aside, and replace its disk. To keep this replica's timeline, \
     do that with the other nodes, and start this one with --accept-loss";
 const FIND_STALL: &str = "look for hanging or full disks, and for nodes that lag or are damaged; if there are none, restart this node";
 const STOP_DUPLICATE: &str = "stop the process that is not meant to run. To try out copies, give each of them the addresses of all copies with --nodes";
