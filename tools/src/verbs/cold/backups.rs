@@ -386,7 +386,7 @@ impl OldHistory {
             chapters => format!(" and {} given up", count(chapters, "chapter")),
         };
         format!(
-            "history: {} and {} of volumes, {} missing{given_up}; {examined}",
+            "old history: {} and {} of volumes, {} missing{given_up}; {examined}",
             count(self.chapters, "chapter"),
             count(self.volume_files, "file"),
             self.missing_files
