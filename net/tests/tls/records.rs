@@ -9,7 +9,7 @@ use net::tls::stream::Wire;
 use ring::{aead, hkdf};
 use rustls::AlertDescription;
 
-use super::altered::{Pipe, greeted};
+use super::altered::{Pipe, greeted, is_waiting};
 use super::*;
 use crate::world::{bytes_of, client_hello, request_frame};
 
